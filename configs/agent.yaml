@@ -33,6 +33,9 @@ console_mib: 64   # console output to keep for each guest; older output is dropp
 # guests continue. Default: half of the free space.
 # scratch_mib: 20480
 drain_budget: 2s  # how long to wait before a pause until the guest has received its frames
+# The agent stores a checkpoint more slowly while guests wait for processors. Without this pacing,
+# checkpoints are durable sooner, but guests answer more slowly meanwhile.
+# no_pacing: true
 
 # Directories with the files of this node that a specification may use: kernels, RAM disks,
 # disk images and their backing files, and the QMP sockets of guests to adopt. Anybody who

@@ -108,6 +108,9 @@ func (a *Agent) assemble(p parts) {
 	}
 	rules := hostfile.Rules{Allowed: a.cfg.AllowedPaths, Reserved: []string{a.cfg.StateDir, a.cfg.MemoryDir}}
 	background := pacer.New(a.host.Processes)
+	if a.cfg.NoPacing {
+		background = pacer.Off()
+	}
 	images := hostfile.NewImages(rules, p.journal, background.Beside)
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,

@@ -83,6 +83,10 @@ type Config struct {
 	// the guest is paused. The guest runs during that time. Default: 2s.
 	DrainBudget time.Duration
 
+	// NoPacing stores checkpoints at full speed even while guests lack processors. Checkpoints are then
+	// durable sooner, but guests answer more slowly meanwhile.
+	NoPacing bool
+
 	// ConsoleBytes is how much console output of each guest is kept, and how much output of its
 	// QEMU. Older output is dropped. Default: 64 MiB.
 	ConsoleBytes int64

@@ -13,6 +13,8 @@ import (
 //
 // Concurrency: safe for use by several goroutines.
 type Pacer struct {
+	off bool // see Off; immutable
+
 	starved func() (share float64, ok bool) // runDelay.starved, except in tests; guarded by mu
 	now     func() time.Time
 	sleep   func(time.Duration)
@@ -53,6 +55,9 @@ func New(processes func() []int) *Pacer {
 	return newPacer((&runDelay{processes: processes}).starved)
 }
 
+// Off returns a Pacer that runs all work at once and with the usual priority.
+func Off() *Pacer { return &Pacer{off: true} }
+
 func newPacer(starved func() (float64, bool)) *Pacer {
 	return &Pacer{starved: starved, now: time.Now, sleep: time.Sleep}
 }
@@ -61,6 +66,9 @@ func newPacer(starved func() (float64, bool)) *Pacer {
 // processors, it then rests for half as long as the work took, unless hurry reports that a guest is
 // waiting for more of this work.
 func (p *Pacer) Do(hurry func() bool, work func() error) error {
+	if p.off {
+		return work()
+	}
 	if !p.isShort() {
 		return Background(work)
 	}
@@ -82,6 +90,9 @@ func (p *Pacer) Beside(work func() error) error {
 // LetCatchUp is called after a cut, before the first piece of work. It waits until guests have caught
 // up with their pause, but no longer than catchUp, and not while hurry returns true.
 func (p *Pacer) LetCatchUp(hurry func() bool) {
+	if p.off {
+		return
+	}
 	for begun, calm := p.now(), 0; calm < calmLooks && p.now().Sub(begun) < catchUp && !hurry(); {
 		p.rest(lookEvery, hurry)
 		switch share, ok := p.look(); {

@@ -39,6 +39,7 @@ type Agent struct {
 	ScratchMiB  int64         `yaml:"scratch_mib"`
 
 	FabricPlaintext bool `yaml:"fabric_plaintext"`
+	NoPacing        bool `yaml:"no_pacing"`
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 

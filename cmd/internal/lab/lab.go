@@ -50,6 +50,7 @@ type Config struct {
 	Bridges []string
 
 	FabricPlaintext bool // connect the nodes without TLS
+	NoPacing        bool // store checkpoints without yielding to guests
 
 	// Encrypt encrypts a new repository with the key in Dir, and creates the key if necessary.
 	Encrypt bool
@@ -316,6 +317,7 @@ type agentSettings struct {
 	Bridges map[string]string `yaml:"bridges,omitempty"`
 
 	FabricPlaintext bool `yaml:"fabric_plaintext,omitempty"`
+	NoPacing        bool `yaml:"no_pacing,omitempty"`
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 }
@@ -334,7 +336,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 		Coordinators: []string{address(hubAddress(), portCoordinator)},
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
-		FabricPlaintext: l.cfg.FabricPlaintext,
+		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing,
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},
