@@ -72,7 +72,7 @@ func Notes(w io.Writer) func(format string, args ...any) {
 // New returns a document without rows for an experiment on this machine, at the commit of the
 // working directory.
 func New[R any](ctx context.Context, name string) (d Document[R], err error) {
-	d.Experiment = name
+	d.Experiment, d.Date = name, time.Now().UTC().Format(time.DateOnly)
 	if d.Machine, err = Here(ctx); err == nil {
 		d.Commit, err = Commit(ctx, ".")
 	}

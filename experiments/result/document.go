@@ -20,6 +20,7 @@ type Document[R any] struct {
 	Experiment string  `json:"experiment"`
 	Machine    Machine `json:"machine"`
 	Commit     string  `json:"commit"`
+	Date       string  `json:"date,omitempty"` // day on which the run began, in UTC, as 2006-01-02
 	Rows       []R     `json:"rows"`
 	Goals      []Goal  `json:"goals"`
 }
