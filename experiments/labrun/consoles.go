@@ -65,6 +65,12 @@ func LastCanary(console []byte) (last guests.CanaryStatus) {
 	return last
 }
 
+// Sends reports whether the guest of a console sends and receives datagrams.
+func Sends(console []byte) bool {
+	last := LastCanary(console)
+	return last.Phase == "send" && last.Received > 0
+}
+
 // consolesMost is the longest pause between two reads of all consoles. Each starts a process per
 // guest.
 const consolesMost = time.Second

@@ -144,6 +144,24 @@ func (l *Lab) Command(ctx context.Context, progress io.Writer, into any, args ..
 	return nil
 }
 
+// DeleteCheckpoints deletes all checkpoints of a cluster and their data.
+func (l *Lab) DeleteCheckpoints(ctx context.Context, clusterName string) error {
+	var list struct {
+		Checkpoints []struct {
+			ID string `json:"id"`
+		} `json:"checkpoints"`
+	}
+	if err := l.Command(ctx, io.Discard, &list, "checkpoints", "list", clusterName, "-o", "json"); err != nil {
+		return err
+	}
+	for _, c := range list.Checkpoints {
+		if err := l.Command(ctx, io.Discard, nil, "checkpoints", "delete", c.ID); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Processes returns the process IDs of the lab, its daemons, their data planes and the guests of
 // the cluster.
 func (l *Lab) Processes(ctx context.Context, clusterName string) ([]int, error) {

@@ -56,7 +56,7 @@ func measure(ctx context.Context, o options, a arm, note func(string, ...any)) (
 	}()
 	app := guests.Cluster{Count: o.guests, Work: guests.RunCanary, Tick: time.Second,
 		Canary: guests.Canary{Rate: o.rate, SizeBytes: sizeBytes, Length: o.budget(a), Wires: guests.AllWires}}
-	if err := lab.BringGuests(ctx, clusterName, o.guestDir, memoryMiB, app, sends); err != nil {
+	if err := lab.BringGuests(ctx, clusterName, o.guestDir, memoryMiB, app, labrun.Sends); err != nil {
 		return nil, err
 	}
 	begun := time.Now()
@@ -81,12 +81,6 @@ func measure(ctx context.Context, o options, a arm, note func(string, ...any)) (
 	}
 	note("  %+v", s.Totals)
 	return rowsOf(o, a, done, s), nil
-}
-
-// sends reports whether a guest sends and receives datagrams.
-func sends(console []byte) bool {
-	last := labrun.LastCanary(console)
-	return last.Phase == "send" && last.Received > 0
 }
 
 // trouble takes the checkpoints of an arm at random times. In the arms with restarts, it rolls

@@ -192,7 +192,7 @@ func (x *experiment) fermataTrial(ctx context.Context, g guest, n int, ways []wa
 func (x *experiment) takeByFermata(ctx context.Context, l *labrun.Lab, s site, w way, n int) ([]taken, error) {
 	prepare := func(ctx context.Context) error { return nil }
 	if w.empty {
-		prepare = func(ctx context.Context) error { return emptyRepository(ctx, l) }
+		prepare = func(ctx context.Context) error { return l.DeleteCheckpoints(ctx, clusterName) }
 	} else if _, err := checkpointBy(ctx, l, w); err != nil { // the earlier checkpoint that the measured ones build on
 		return nil, err
 	}
@@ -204,24 +204,6 @@ func (x *experiment) takeByFermata(ctx context.Context, l *labrun.Lab, s site, w
 		all[i].qemu = x.qemu.version
 	}
 	return all, err
-}
-
-// emptyRepository deletes all checkpoints and their data.
-func emptyRepository(ctx context.Context, l *labrun.Lab) error {
-	var list struct {
-		Checkpoints []struct {
-			ID string `json:"id"`
-		} `json:"checkpoints"`
-	}
-	if err := l.Command(ctx, io.Discard, &list, "checkpoints", "list", clusterName, "-o", "json"); err != nil {
-		return err
-	}
-	for _, c := range list.Checkpoints {
-		if err := l.Command(ctx, io.Discard, nil, "checkpoints", "delete", c.ID); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // lab returns a lab for the guest g, with enough memory to copy it during a pause.

@@ -106,7 +106,7 @@ func (s site) now() (moment, error) {
 	if account == nil {
 		return moment{}, errors.New("the guest's load has printed no report")
 	}
-	cpu, err := cpuTime(s.pids)
+	cpu, err := labrun.CPUTime(s.pids)
 	const pageBytes = 4 << 10
 	return moment{at: time.Now(), written: account.Written * pageBytes, cpu: cpu}, err
 }

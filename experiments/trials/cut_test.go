@@ -170,7 +170,7 @@ func (r *rig) sending() {
 	err := r.consoles().Await(r.Context(), bootBudget, "canaries of all guests to send", func(all map[string][]byte) (bool, error) {
 		sending := 0
 		for _, console := range all {
-			if last := labrun.LastCanary(console); last.Phase == "send" && last.Received > 0 {
+			if labrun.Sends(console) {
 				sending++
 			}
 		}

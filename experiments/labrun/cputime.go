@@ -1,4 +1,4 @@
-package main
+package labrun
 
 import (
 	"errors"
@@ -13,9 +13,9 @@ import (
 // kernel for x86 (proc(5)).
 const tick = time.Second / 100
 
-// cpuTime returns the processor time that the processes have used so far, in user and system
+// CPUTime returns the processor time that the processes have used so far, in user and system
 // mode, including their children that have ended.
-func cpuTime(pids []int) (time.Duration, error) {
+func CPUTime(pids []int) (time.Duration, error) {
 	var sum time.Duration
 	for _, pid := range pids {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))

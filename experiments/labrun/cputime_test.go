@@ -1,4 +1,4 @@
-package main
+package labrun
 
 import (
 	"os"
@@ -20,12 +20,12 @@ func TestParseStat(t *testing.T) {
 
 func TestCPUTime_Grows(t *testing.T) {
 	pid := []int{os.Getpid()}
-	before, err := cpuTime(pid)
+	before, err := CPUTime(pid)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(time.Minute); ; {
-		now, err := cpuTime(pid)
+		now, err := CPUTime(pid)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func TestCPUTime_Grows(t *testing.T) {
 }
 
 func TestCPUTime_OfNobody(t *testing.T) {
-	if got, err := cpuTime([]int{1 << 30}); err == nil {
+	if got, err := CPUTime([]int{1 << 30}); err == nil {
 		t.Errorf("%s for a process that does not exist, want an error", got)
 	}
 }
