@@ -230,10 +230,7 @@ func (a *Agent) openPlane(ctx context.Context) (*dataplane.Client, error) {
 func (a *Agent) startWatchdog() (*watchdog.Watchdog, error) {
 	command := a.cfg.Watchdog
 	if len(command) == 0 {
-		var err error
-		if command, err = watchdog.Command(); err != nil {
-			return nil, err
-		}
+		command = watchdog.Command()
 	}
 	return watchdog.Start(command, os.Stderr)
 }

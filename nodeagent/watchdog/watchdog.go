@@ -19,29 +19,20 @@
 package watchdog
 
 import (
-	"bufio"
-	"context"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"os"
 	"os/exec"
-	"strconv"
-	"strings"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"fermata/vmm/descriptor"
 	"fermata/vmm/uffd"
 )
 
 const (
-	// maxLine bounds one request: a path has at most 4,096 bytes (PATH_MAX).
-	maxLine = 4096 + 64
-
 	// sayBudget bounds the time to write one request. The pipe holds hundreds of them, so
 	// a watchdog that has not made room in this time hangs and is replaced.
 	sayBudget = time.Second
@@ -77,7 +68,7 @@ type Watchdog struct {
 	proc   *exec.Cmd       // guarded by mu; nil between a failed start and the next request
 	pipe   *os.File        // guarded by mu; its standard input
 	held   map[string]held // guarded by mu; by monitor socket
-	watch  map[int]string  // guarded by mu; "FD RANGES" by the ID that Watch returned
+	watch  map[int]request // guarded by mu; by the ID that Watch returned
 	last   int             // guarded by mu; the newest of these IDs
 	closed bool            // guarded by mu
 
@@ -91,8 +82,8 @@ type held struct {
 	conn     *os.File // the agent's connection to the guest's monitor; nil: the watchdog opens its own
 }
 
-func (h held) line(socket string, budget time.Duration) string {
-	return fmt.Sprintf("hold %d %d %s\n", max(budget.Milliseconds(), 0), number(h.conn), socket)
+func (h held) request(socket string) request {
+	return request{Do: doHold, Socket: socket, Budget: time.Until(h.deadline), FD: number(h.conn)}
 }
 
 // number returns the number of a file's descriptor, or -1 if f is nil or closed. It avoids File.Fd,
@@ -111,7 +102,7 @@ func number(f *os.File) int {
 // Start runs command, which must call Serve with its standard input. The process runs in its own
 // session, so that it gets no signals that are sent to the agent's group.
 func Start(command []string, log *os.File) (*Watchdog, error) {
-	w := &Watchdog{command: command, log: log, held: map[string]held{}, watch: map[int]string{}, stop: make(chan struct{})}
+	w := &Watchdog{command: command, log: log, held: map[string]held{}, watch: map[int]request{}, stop: make(chan struct{})}
 	if err := w.start(); err != nil {
 		return nil, err
 	}
@@ -131,7 +122,7 @@ func (w *Watchdog) beat() {
 		}
 		w.mu.Lock()
 		if len(w.watch) > 0 && !w.closed {
-			_ = w.say("beat\n") // say replaces a broken watchdog; if that fails, the next beat retries
+			_ = w.say(request{Do: doBeat}) // say replaces a broken watchdog; if that fails, the next beat retries
 		}
 		w.mu.Unlock()
 	}
@@ -147,26 +138,30 @@ func (w *Watchdog) start() error {
 	}
 	defer r.Close()
 	cmd := exec.Command(w.command[0], w.command[1:]...)
+	if cmd.Path == self {
+		cmd.Args[0] = os.Args[0] // the name that ps(1) shows
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Stdin, cmd.Stderr = r, w.log
 	if err := cmd.Start(); err != nil {
 		return errors.Join(fmt.Errorf("start watchdog: %w", err), pipe.Close())
 	}
 	w.proc, w.pipe = cmd, pipe
+	current := slices.Collect(maps.Values(w.watch))
 	for socket, h := range w.held {
-		if err := w.write(h.line(socket, time.Until(h.deadline))); err != nil {
-			return err
-		}
+		current = append(current, h.request(socket))
 	}
-	for id, what := range w.watch {
-		if err := w.write(watchLine(id, what)); err != nil {
+	for _, req := range current {
+		line, err := req.line()
+		if err == nil {
+			err = w.write(line)
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
 }
-
-func watchLine(id int, what string) string { return fmt.Sprintf("watch %d %s\n", id, what) }
 
 // Watch reports to the watchdog that the userfaultfd with descriptor fd in this process tracks
 // writes to the ranges. The returned ID is for Unwatch, which cannot use fd because its number may
@@ -174,18 +169,9 @@ func watchLine(id int, what string) string { return fmt.Sprintf("watch %d %s\n",
 func (w *Watchdog) Watch(fd int, ranges []uffd.Range) (id int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var list []string
-	for _, r := range ranges {
-		list = append(list, fmt.Sprintf("%x+%x", r.Addr, r.Len))
-	}
 	w.last++
-	what := fmt.Sprintf("%d %s", fd, strings.Join(list, ","))
-	line := watchLine(w.last, what)
-	if err := checkLine(line); err != nil {
-		return 0, err
-	}
-	w.watch[w.last] = what
-	if err := w.say(line); err != nil {
+	w.watch[w.last] = request{Do: doWatch, ID: w.last, FD: fd, Ranges: ranges}
+	if err := w.say(w.watch[w.last]); err != nil {
 		delete(w.watch, w.last)
 		return 0, err
 	}
@@ -200,7 +186,7 @@ func (w *Watchdog) Unwatch(id int) error {
 		return nil
 	}
 	delete(w.watch, id)
-	return w.say(fmt.Sprintf("unwatch %d\n", id))
+	return w.say(request{Do: doUnwatch, ID: id})
 }
 
 // Hold must be called before the agent pauses the guest behind the QMP socket. Unless Release is
@@ -215,11 +201,7 @@ func (w *Watchdog) Hold(socket string, conn *os.File, budget time.Duration) erro
 	w.forget(socket)
 	h := held{deadline: time.Now().Add(budget), conn: conn}
 	w.held[socket] = h
-	line := h.line(socket, budget)
-	err := checkLine(line)
-	if err == nil {
-		err = w.say(line)
-	}
+	err := w.say(h.request(socket))
 	if err != nil {
 		w.forget(socket)
 	}
@@ -231,11 +213,7 @@ func (w *Watchdog) Release(socket string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.forget(socket)
-	line := "release " + socket + "\n"
-	if err := checkLine(line); err != nil {
-		return err
-	}
-	return w.say(line)
+	return w.say(request{Do: doRelease, Socket: socket})
 }
 
 // forget removes the entry of a socket and closes its connection.
@@ -248,18 +226,15 @@ func (w *Watchdog) forget(socket string) {
 	delete(w.held, socket)
 }
 
-func checkLine(line string) error {
-	if len(line) > maxLine || strings.Count(line, "\n") != 1 {
-		return fmt.Errorf("watchdog request %q: longer than %d bytes or more than one line", line, maxLine)
-	}
-	return nil
-}
-
 // say writes a request. If the watchdog does not accept it, say replaces the process.
 //
 // Preconditions: mu is held, and held and watch already include the change, because start repeats
 // only these.
-func (w *Watchdog) say(line string) error {
+func (w *Watchdog) say(req request) error {
+	line, err := req.line()
+	if err != nil {
+		return err
+	}
 	if w.closed {
 		return errors.New("the watchdog is closed")
 	}
@@ -273,11 +248,11 @@ func (w *Watchdog) say(line string) error {
 	return w.start()
 }
 
-func (w *Watchdog) write(line string) error {
+func (w *Watchdog) write(line []byte) error {
 	if err := w.pipe.SetWriteDeadline(time.Now().Add(sayBudget)); err != nil {
 		return fmt.Errorf("write to the watchdog: %w", err)
 	}
-	if _, err := io.WriteString(w.pipe, line); err != nil {
+	if _, err := w.pipe.Write(line); err != nil {
 		return fmt.Errorf("write to the watchdog: %w", err)
 	}
 	return nil
@@ -320,238 +295,8 @@ func (w *Watchdog) Close() error {
 	return err
 }
 
-// request is one line of the pipe.
-type request struct {
-	verb   string // hold, release, watch, unwatch or beat
-	budget time.Duration
-	id     int // with watch and unwatch
-	fd     int // number of a descriptor in the agent; -1: none
-	socket string
-	ranges []uffd.Range
-}
+// self is the running binary, even after an upgrade has replaced its file (proc_pid_exe(5)).
+const self = "/proc/self/exe"
 
-func parseRequest(line string) (r request, err error) {
-	broken := fmt.Errorf("watchdog request %q: malformed", line)
-	var rest string
-	r.verb, rest, _ = strings.Cut(line, " ")
-	switch r.verb {
-	case "hold":
-		ms, rest, _ := strings.Cut(rest, " ")
-		fd, socket, _ := strings.Cut(rest, " ")
-		n, err := strconv.ParseInt(ms, 10, 64)
-		if err != nil || socket == "" {
-			return r, broken
-		}
-		if r.fd, err = strconv.Atoi(fd); err != nil {
-			return r, broken
-		}
-		r.budget, r.socket = time.Duration(n)*time.Millisecond, socket
-	case "release":
-		r.socket = rest
-	case "watch":
-		id, rest, _ := strings.Cut(rest, " ")
-		fd, ranges, _ := strings.Cut(rest, " ")
-		var idErr error
-		r.id, idErr = strconv.Atoi(id)
-		if r.fd, err = strconv.Atoi(fd); err != nil || idErr != nil {
-			return r, broken
-		}
-		for text := range strings.SplitSeq(ranges, ",") {
-			var one uffd.Range
-			if _, err := fmt.Sscanf(text, "%x+%x", &one.Addr, &one.Len); err != nil {
-				return r, broken
-			}
-			r.ranges = append(r.ranges, one)
-		}
-	case "unwatch":
-		if r.id, err = strconv.Atoi(rest); err != nil {
-			return r, broken
-		}
-	case "beat":
-	default:
-		return r, fmt.Errorf("watchdog request %q: unknown verb", line)
-	}
-	return r, nil
-}
-
-// copyOf returns a copy of a descriptor of the agent.
-func copyOf(agent, fd int) (*os.File, error) {
-	pidfd, err := unix.PidfdOpen(agent, 0)
-	if err != nil {
-		return nil, os.NewSyscallError("pidfd_open", err)
-	}
-	defer unix.Close(pidfd)
-	own, err := unix.PidfdGetfd(pidfd, fd, 0)
-	if err != nil {
-		return nil, os.NewSyscallError("pidfd_getfd", err)
-	}
-	return os.NewFile(uintptr(own), "monitor connection of the agent"), nil
-}
-
-// readRequests sends the requests that it reads from r to requests, and closes the channel when r
-// ends.
-func readRequests(r io.Reader, requests chan<- request) error {
-	defer close(requests)
-	s := bufio.NewScanner(r)
-	s.Buffer(make([]byte, maxLine), maxLine)
-	for s.Scan() {
-		req, err := parseRequest(s.Text())
-		if err != nil {
-			return err
-		}
-		requests <- req
-	}
-	return s.Err()
-}
-
-// hold is one rescue that the watchdog may have to carry out: it resumes a guest or revokes the
-// tracking of its writes.
-type hold struct {
-	key   string
-	due   time.Time // when the next attempt is due
-	busy  bool      // an attempt is in progress
-	err   error     // result of the last attempt
-	do    func(ctx context.Context, agentLives bool) error
-	watch bool // revokes tracking: due only while the agent hangs, and done after one success
-}
-
-type attempt struct {
-	hold *hold
-	err  error
-}
-
-// Rescue holds the actions of a watchdog. They must be idempotent, return in bounded time, and be
-// safe for concurrent use.
-type Rescue struct {
-	// Resume resumes the guest behind a QMP socket.
-	Resume func(ctx context.Context, socket string) error
-	// Revoke is uffd.Revoke.
-	Revoke func(holder, fd int, ranges []uffd.Range) error
-}
-
-// resumeThrough resumes a guest. If the hanging agent occupies the guest's only monitor connection,
-// resumeThrough sends the command through a copy of that connection. It cannot read the reply there,
-// so it does not know whether the command succeeded. Serve repeats it until the agent sends another
-// request for the guest.
-func (r Rescue) resumeThrough(ctx context.Context, agent, fd int, socket string, agentLives bool) error {
-	if fd < 0 || !agentLives {
-		return r.Resume(ctx, socket)
-	}
-	conn, err := copyOf(agent, fd)
-	if err != nil {
-		return err
-	}
-	// The agent's commands never have ID 0, so package qmp ignores the reply.
-	command := []byte(`{"execute":"cont","id":0}` + "\n")
-	// A hanging QEMU reads nothing, so its socket may be full. Serve then tries again.
-	err = descriptor.With(conn, func(fd int) error {
-		_, err := unix.SendmsgN(fd, command, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
-		return os.NewSyscallError("sendmsg", err)
-	})
-	return errors.Join(err, conn.Close())
-}
-
-// Serve carries out the requests on r. When r ends, it resumes all guests that are still held and
-// returns. It repeats failed attempts, after the end of r for at most lastBudget. The returned error
-// lists the attempts that never succeeded.
-func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
-	requests := make(chan request)
-	readErr := make(chan error, 1)
-	agent := os.Getppid()
-	go func() { readErr <- readRequests(r, requests) }()
-
-	holds := map[string]*hold{}
-	attempts := make(chan attempt)
-	missed, looked := 0, time.Now() // number of checks since the agent's last request; time of the newest
-	var end time.Time               // when to stop retrying; zero while the agent lives
-	var lost []error
-	wake := time.NewTimer(0)
-	defer wake.Stop()
-	for busy := 0; requests != nil || len(holds) > 0 || busy > 0; {
-		now := time.Now()
-		next := time.Hour
-		for _, h := range holds {
-			if h.watch {
-				next = min(next, beatEvery)
-			}
-			switch left := h.due.Sub(now); {
-			case h.busy, h.watch && missed < misses:
-			case left > 0:
-				next = min(next, left)
-			default:
-				h.busy = true
-				busy++
-				lives := requests != nil
-				go func() { attempts <- attempt{h, h.do(ctx, lives)} }()
-			}
-		}
-		wake.Reset(next)
-		select {
-		case req, ok := <-requests:
-			if !ok {
-				requests, end = nil, time.Now().Add(lastBudget)
-				for key, h := range holds {
-					h.due = time.Time{}
-					if h.watch { // the kernel closed the userfaultfd when the agent died
-						delete(holds, key)
-					}
-				}
-				break
-			}
-			missed, looked = 0, time.Now()
-			switch req.verb {
-			case "hold":
-				holds[req.socket] = &hold{
-					key: req.socket, due: looked.Add(req.budget),
-					do: func(ctx context.Context, lives bool) error {
-						return rescue.resumeThrough(ctx, agent, req.fd, req.socket, lives)
-					},
-				}
-			case "release":
-				delete(holds, req.socket)
-			case "watch":
-				key := watchKey(req.id)
-				holds[key] = &hold{key: key, watch: true, do: func(context.Context, bool) error {
-					return rescue.Revoke(agent, req.fd, req.ranges)
-				}}
-			case "unwatch":
-				delete(holds, watchKey(req.id))
-			}
-		case a := <-attempts:
-			busy--
-			h := a.hold
-			h.busy, h.err, h.due = false, a.err, time.Now().Add(againEvery)
-			switch {
-			case holds[h.key] != h: // released or replaced meanwhile
-			case h.watch:
-				if h.err == nil {
-					delete(holds, h.key)
-				}
-			case requests != nil: // the agent may still pause the guest, so keep the hold
-			case h.err == nil:
-				delete(holds, h.key)
-			case time.Now().After(end):
-				delete(holds, h.key)
-				lost = append(lost, h.err)
-			}
-		case <-wake.C:
-			if now := time.Now(); now.Sub(looked) >= beatEvery {
-				missed, looked = missed+1, now
-			}
-		}
-	}
-	return errors.Join(append(lost, <-readErr)...)
-}
-
-// watchKey returns the key of a watch, which cannot be equal to a socket's path.
-func watchKey(id int) string { return fmt.Sprintf("watch %d", id) }
-
-// Command returns the command that runs this binary as a watchdog. An agent may start a new watchdog
-// after its binary was upgraded, so Serve must accept the requests of earlier versions.
-func Command() ([]string, error) {
-	exe, err := os.Executable()
-	if err != nil {
-		return nil, fmt.Errorf("find own binary: %w", err)
-	}
-	return []string{exe, "watchdog"}, nil
-}
+// Command returns the command that runs this build as a watchdog.
+func Command() []string { return []string{self, "watchdog"} }

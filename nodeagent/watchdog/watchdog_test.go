@@ -72,7 +72,9 @@ func serve(t *testing.T, script func(w io.Writer, resumed <-chan string)) []stri
 
 func TestServe_ResumesHeldGuestsWhenAgentDies(t *testing.T) {
 	got := serve(t, func(w io.Writer, _ <-chan string) {
-		fmt.Fprint(w, "hold 60000 -1 /run/a b.sock\nhold 60000 -1 /run/c.sock\nrelease /run/c.sock\n")
+		send(t, w, request{Do: doHold, Budget: time.Minute, FD: -1, Socket: "/run/a b.sock"})
+		send(t, w, request{Do: doHold, Budget: time.Minute, FD: -1, Socket: "/run/c.sock"})
+		send(t, w, request{Do: doRelease, Socket: "/run/c.sock"})
 	})
 	if want := []string{"/run/a b.sock"}; !slices.Equal(got, want) {
 		t.Errorf("resumed %q, want %q", got, want)
@@ -81,7 +83,7 @@ func TestServe_ResumesHeldGuestsWhenAgentDies(t *testing.T) {
 
 func TestServe_ResumesAtDeadlineWhenAgentHangs(t *testing.T) {
 	serve(t, func(w io.Writer, resumed <-chan string) {
-		fmt.Fprint(w, "hold 10 -1 /run/a.sock\n")
+		send(t, w, request{Do: doHold, Budget: 10 * time.Millisecond, FD: -1, Socket: "/run/a.sock"})
 		select {
 		case s := <-resumed:
 			if s != "/run/a.sock" {
@@ -110,7 +112,7 @@ func TestServe_ResumesAgainUntilReleased(t *testing.T) {
 			return nil
 		}})
 	}()
-	fmt.Fprint(w, "hold 0 -1 /run/a.sock\n")
+	send(t, w, request{Do: doHold, Budget: 0, FD: -1, Socket: "/run/a.sock"})
 	for want := 1; want <= 3; want++ {
 		select {
 		case got := <-calls:
@@ -121,7 +123,7 @@ func TestServe_ResumesAgainUntilReleased(t *testing.T) {
 			t.Fatalf("attempt %d to resume the guest did not come", want)
 		}
 	}
-	fmt.Fprint(w, "release /run/a.sock\n")
+	send(t, w, request{Do: doRelease, Socket: "/run/a.sock"})
 	w.Close()
 	for {
 		select {
@@ -152,7 +154,8 @@ func TestServe_HangingMonitorHoldsUpNobody(t *testing.T) {
 			return nil
 		}})
 	}()
-	fmt.Fprint(w, "hold 60000 -1 /run/hangs.sock\nhold 60000 -1 /run/a.sock\n")
+	send(t, w, request{Do: doHold, Budget: time.Minute, FD: -1, Socket: "/run/hangs.sock"})
+	send(t, w, request{Do: doHold, Budget: time.Minute, FD: -1, Socket: "/run/a.sock"})
 	w.Close()
 	select {
 	case <-resumed:
@@ -353,7 +356,7 @@ func TestWatchdog_OutlivesItsAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent := exec.Command("sh", "-c", `{ echo hold 60000 -1 /run/a.sock; echo ready >&2; exec sleep 60; } | setsid "$0"`, exe)
+	agent := exec.Command("sh", "-c", `{ echo '{"do":"hold","budget_ns":60000000000,"fd":-1,"socket":"/run/a.sock"}'; echo ready >&2; exec sleep 60; } | setsid "$0"`, exe)
 	agent.Env = append(os.Environ(), "WATCHDOG_TEST_SERVE=1", "WATCHDOG_TEST_STDOUT=1")
 	agent.Stdout = stdout
 	ready, err := agent.StderrPipe()
@@ -379,4 +382,16 @@ func TestWatchdog_OutlivesItsAgent(t *testing.T) {
 		t.Errorf("the watchdog printed %q after the agent's death, want that it resumed /run/a.sock", line)
 	}
 	_ = agent.Wait()
+}
+
+// send writes a request as an agent does.
+func send(t *testing.T, w io.Writer, req request) {
+	t.Helper()
+	line, err := req.line()
+	if err == nil {
+		_, err = w.Write(line)
+	}
+	if err != nil {
+		t.Error(err)
+	}
 }
