@@ -2,13 +2,13 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/vmm/descriptor"
 )
 
 // call carries out one request. It owns the descriptors of in.
@@ -153,9 +153,8 @@ func (s *Server) forget(gone func(guestKey) bool) {
 // runs reports whether the process still runs. Its pidfd becomes readable when it ends
 // (pidfd_open(2)).
 func (p *process) runs() bool {
-	fds := []unix.PollFd{{Fd: int32(p.pidfd), Events: unix.POLLIN}}
-	n, err := unix.Poll(fds, 0)
-	return n == 0 || errors.Is(err, unix.EINTR)
+	ended, _ := descriptor.Readable(p.pidfd, 0)
+	return !ended
 }
 
 func (p *process) close() { _ = unix.Close(p.pidfd) } // nothing was written through it

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fermata/protocol/fault"
+	"fermata/vmm/descriptor"
 )
 
 const (
@@ -98,13 +97,12 @@ func (a *clientSession) silent() bool {
 
 // hasNews reports whether the connection has unread data or has ended.
 func (c *conn) hasNews() bool {
-	raw, err := c.unix.SyscallConn()
-	if err != nil {
-		return true
-	}
-	n := 0
-	err = raw.Control(func(fd uintptr) { n, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) })
-	return err != nil || n > 0
+	news := false
+	err := descriptor.With(c.unix, func(fd int) (err error) {
+		news, err = descriptor.Readable(fd, 0)
+		return err
+	})
+	return err != nil || news
 }
 
 // pidPath returns the path of the file with the PID of the process at a socket. An agent reads it

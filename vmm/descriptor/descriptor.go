@@ -5,9 +5,11 @@
 package descriptor
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -43,6 +45,19 @@ func CopyFile(f *os.File) (*os.File, error) {
 		return nil, fmt.Errorf("copy descriptor of %s: %w", f.Name(), err)
 	}
 	return os.NewFile(uintptr(fd), f.Name()), nil
+}
+
+// Readable waits until fd is readable or has hung up, but at most for limit, and reports whether it
+// is. A pidfd becomes readable when its process ends (pidfd_open(2)).
+func Readable(fd int, limit time.Duration) (bool, error) {
+	fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+	for deadline := time.Now().Add(limit); ; {
+		left := max(0, time.Until(deadline)) // poll(2) would wait forever for a negative time
+		n, err := unix.Poll(fds, int(left.Milliseconds()))
+		if !errors.Is(err, unix.EINTR) {
+			return n > 0, os.NewSyscallError("poll", err)
+		}
+	}
 }
 
 // Peer returns the process at the other end of a unix socket: the one that connected, or the one

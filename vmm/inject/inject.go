@@ -28,9 +28,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"fermata/vmm/descriptor"
 
-	"fermata/vmm/process"
+	"golang.org/x/sys/unix"
 )
 
 // Errors of With, always wrapped.
@@ -156,6 +156,6 @@ func ends(pid int) bool {
 		return errors.Is(err, unix.ESRCH)
 	}
 	defer unix.Close(fd)
-	ended, err := process.AwaitEnd(fd, time.Now().Add(stopBudget))
+	ended, err := descriptor.Readable(fd, stopBudget)
 	return err == nil && ended
 }

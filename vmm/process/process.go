@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -150,9 +149,8 @@ func (p *Process) Exited() <-chan struct{} { return p.exited }
 // wait returns when the process has ended or the pidfd was closed.
 func (p *Process) wait(raw syscall.RawConn) {
 	err := raw.Read(func(fd uintptr) bool {
-		ready := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		n, err := unix.Poll(ready, 0)
-		return err == nil && n == 1
+		ended, _ := descriptor.Readable(int(fd), 0)
+		return ended
 	})
 	if err != nil {
 		return // Release has closed the pidfd
@@ -209,19 +207,6 @@ func (p *Process) Kill(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("wait for the end of process %d: %w", p.pid, context.Cause(ctx))
-	}
-}
-
-// AwaitEnd waits until the process of pidfd has ended or the deadline has passed, and reports
-// whether it has ended.
-func AwaitEnd(pidfd int, deadline time.Time) (bool, error) {
-	fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}} // pidfd_open(2): readable once the process has ended
-	for {
-		left := max(0, time.Until(deadline)) // poll(2) would wait forever for a negative time
-		n, err := unix.Poll(fds, int(left.Milliseconds()))
-		if !errors.Is(err, unix.EINTR) {
-			return n > 0, err
-		}
 	}
 }
 

@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
+	"fermata/vmm/descriptor"
+
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
-
-	"fermata/vmm/process"
 )
 
 // stopBudget limits how long a daemon may take to stop. An agent also ends its guests in
@@ -113,7 +113,7 @@ func endEarlier(pidFile, config string) error {
 	if err := unix.PidfdSendSignal(pidfd, unix.SIGINT, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("end process %d of an earlier lab: %w", pid, err)
 	}
-	ended, err := process.AwaitEnd(pidfd, time.Now().Add(stopBudget))
+	ended, err := descriptor.Readable(pidfd, stopBudget)
 	if err != nil {
 		return fmt.Errorf("wait for process %d of an earlier lab: %w", pid, err)
 	}
