@@ -92,7 +92,7 @@ type MPI struct {
 }
 
 // DemoMPI returns parameters that keep four guests on two processors under TCG busy for about
-// 80 seconds (README.md), which is enough for two checkpoints and a restart.
+// 80 seconds, which is enough for two checkpoints and a restart.
 func DemoMPI() MPI { return MPI{Side: 1024, Iterations: 1000, Every: 50} }
 
 // QuickMPI returns parameters with which the program ends within seconds.

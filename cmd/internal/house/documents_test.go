@@ -113,7 +113,7 @@ const maxColumns = 120
 func TestDocuments_LinesFit(t *testing.T) {
 	for _, name := range files(t) {
 		guide := name == "README.md" || name == "CONTRIBUTING.md" || strings.HasPrefix(name, "docs/")
-		if !guide {
+		if filepath.Ext(name) != ".md" {
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(root(t), name))
@@ -121,7 +121,7 @@ func TestDocuments_LinesFit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, line := range strings.Split(string(text), "\n") {
-			if n := utf8.RuneCountInString(line); n > maxColumns {
+			if n := utf8.RuneCountInString(line); n > maxColumns && (guide || line[0] != '|') { // rows of a table cannot be broken
 				t.Errorf("%s:%d has %d columns, at most %d\n\twhy: operators read guides in a terminal\n\tinstead: break the line, or make a list of the table", name, i+1, n, maxColumns)
 			}
 		}

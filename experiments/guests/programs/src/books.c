@@ -1,12 +1,12 @@
-/* books.c counts arrivals exactly: one bit a sequence number. */
+/* books.c counts arrivals exactly, with one bit per sequence number. */
 #include "canary.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* MAX_SEQUENCE bounds the bitmap to 128 MiB: more than a month at 300 a second.
- * A number beyond it passed the hash and is still impossible. */
+/* MAX_SEQUENCE bounds the bitmap to 128 MiB, which lasts more than a month at 300 datagrams
+ * per second. A larger number is impossible even if its hash is correct. */
 #define MAX_SEQUENCE (1ull << 30)
 
 static void make_room(struct source *s, uint64_t words)

@@ -6,9 +6,9 @@
  *	canary -i INDEX -c COUNT -n A.B.C -d DEVICE -r RATE -s SIZE [-w WIRES]
  *		[-t SECONDS] [-g GRACE] [-1]
  *
- * RATE is datagrams a second to each peer, SIZE their bytes. WIRES is what they are
- * sent in, some of udp, eth and tcp with a + between them: UDP, bare Ethernet frames,
- * and blocks of a TCP stream, whose rate is what the stream takes if that is less.
+ * RATE is the number of datagrams per second to each peer, and SIZE their size in bytes.
+ * WIRES lists the transports, joined by +: udp, eth (bare Ethernet frames) and tcp (blocks
+ * of a stream, which may accept less than RATE).
  * The run has four phases, each guest on its own:
  *
  *	greet	HELLO to every peer until all acknowledged; pin their hardware addresses
@@ -32,11 +32,11 @@
 #include <time.h>
 #include <unistd.h>
 
-/* RETRY spaces repeated control datagrams. */
+/* RETRY is the time between repetitions of a control datagram. */
 #define RETRY 0.2
 
-/* GRACE is how long, by default, a datagram may still come after its sender
- * told its count: far longer than any wire holds a frame while guests run. */
+/* GRACE is the default time to wait for datagrams after their sender has reported its count.
+ * No network holds a frame that long while guests run. */
 #define GRACE 5.0
 
 #define REPEAT 10.0
@@ -215,7 +215,7 @@ static void read_control(void)
 	}
 }
 
-/* nag repeats what peers have not acknowledged. */
+/* nag repeats the control datagrams that peers have not acknowledged. */
 static void nag(void)
 {
 	for (int i = 1; i <= opt.count; i++) {
@@ -254,8 +254,7 @@ static void begin_send(void)
 		 opt.me, opt.count - 1, opt.interval, opt.size, uptime_seconds());
 }
 
-/* settled tells whether every count is exchanged and every datagram is in, or
- * will not come any more. */
+/* settled reports whether all counts have been exchanged and no more datagrams are expected. */
 static bool settled(double now)
 {
 	for (int i = 1; i <= opt.count; i++) {
@@ -331,7 +330,7 @@ static void say_report(void)
 	line_say("CANARY-END me=g%d peers=%d wires=%d corrupt=%llu", opt.me, opt.count - 1, wires, (unsigned long long)corrupt);
 }
 
-/* send_due sends what is due at now and returns when the next is. */
+/* send_due sends the datagrams that are due, and returns when the next one is due. */
 static double send_due(double due, double now)
 {
 	int burst = 0;
@@ -446,7 +445,7 @@ static void set_up_peers(const char *net)
 	}
 }
 
-/* set_up_wires takes a list with a + between its words. */
+/* set_up_wires parses a list of wires that are joined by +. */
 static void set_up_wires(char *list)
 {
 	for (char *word = strtok(list, "+"); word != NULL; word = strtok(NULL, "+")) {

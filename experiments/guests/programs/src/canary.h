@@ -1,4 +1,4 @@
-/* What the parts of the canary share: the wire format and the books. */
+/* Declarations that the files of the canary share: the wire format and the counters. */
 #ifndef FERMATA_CANARY_H
 #define FERMATA_CANARY_H
 
@@ -17,11 +17,11 @@
 #define CONTROL_PORT 7701
 #define STREAM_PORT 7702
 
-/* ETHERTYPE_DATA is IEEE 802 local experimental EtherType 2: 1 is what the fabric's sentinels
- * have. */
+/* ETHERTYPE_DATA is IEEE 802 local experimental EtherType 2. The fabric's sentinels use type
+ * 1. */
 #define ETHERTYPE_DATA 0x88b6
 
-/* wire is a way that data takes. */
+/* wire is a transport for data. */
 enum wire { WIRE_UDP, WIRE_ETH, WIRE_TCP, WIRES };
 
 /* MAX_DATAGRAM keeps a datagram in one Ethernet frame of 1500 bytes, so that a
@@ -36,9 +36,9 @@ enum kind {
 	KIND_ACK = 0x80	/* or-ed to the kind that is acknowledged */
 };
 
-/* datagram is the fixed part of everything sent. Hosts are all little-endian
- * x86-64, so fields travel as they lie. A data datagram goes on with filler that
- * depends on src, dst, wire and value. hash covers the whole datagram with hash = 0. */
+/* datagram is the header of every message. All hosts are little-endian x86-64, so fields are
+ * sent without conversion. In a data datagram, filler follows that depends on src, dst, wire
+ * and value. hash covers the whole datagram with hash = 0. */
 struct datagram {
 	uint64_t hash;
 	uint32_t magic;
@@ -51,22 +51,22 @@ struct datagram {
 
 #define MAGIC 0x464d4331u	/* "FMC1" */
 
-/* source is what this guest knows of the data from one peer on one wire. */
+/* source counts the data from one peer on one wire. */
 struct source {
 	uint64_t received;	/* distinct sequence numbers seen */
 	uint64_t doubled;	/* arrivals of a number already seen */
 	uint64_t reordered;	/* first arrivals after a higher number */
 	uint64_t next;		/* 1 + highest number seen */
-	uint64_t *seen;		/* one bit a number below next */
+	uint64_t *seen;		/* one bit for each number below next */
 	uint64_t seen_words;
 	double last_arrival;	/* uptime; 0 before the first */
 	double longest_gap;	/* seconds between two arrivals while sending */
-	bool counted;		/* the peer told how many it sent */
+	bool counted;		/* the peer has reported how many it sent */
 	uint64_t sent;		/* that number */
 	double counted_at;
 };
 
-/* peer is the other half: what this guest owes one peer. */
+/* peer is the state of sending to one peer. */
 struct peer {
 	struct sockaddr_in data, control;
 	unsigned char hardware[6];	/* address, once it is pinned */
@@ -76,13 +76,12 @@ struct peer {
 
 /* books.c */
 
-/* books_enter takes an arrival of number value into account. Returns false if
- * value is beyond what any sender can have sent. */
+/* books_enter counts the arrival of number value. Returns false if no sender can have reached
+ * that number. */
 bool books_enter(struct source *s, uint64_t value, double now);
 
-/* receipt is what the canary keeps of each datagram it has received, for who searches
- * the guest's memory: it is there once, and unlike the datagram's own bytes, of which
- * the kernel leaves copies. */
+/* receipt records a received datagram for tests that search the guest's memory. It exists
+ * exactly once, whereas the kernel leaves copies of the datagram itself. */
 struct receipt {
 	uint64_t magic;
 	uint64_t masked;	/* datagram's hash ^ RECEIPT_MASK */
@@ -95,13 +94,13 @@ void books_receipt(uint64_t hash);
 
 /* wire.c */
 
-/* die ends the program with what went wrong and errno's text. */
+/* die prints a message and the text of errno, and exits. */
 _Noreturn void die(const char *what);
 
 /* seal completes d, of size bytes, and its filler. */
 void seal(void *d, size_t size);
 
-/* intact tells whether d, of size bytes, is what seal made. */
+/* intact reports whether d, of size bytes, is unchanged since seal. */
 bool intact(const void *d, size_t size);
 
 /* open_packet_socket makes a socket for data in bare Ethernet frames. */
@@ -111,9 +110,8 @@ int open_packet_socket(const char *device);
  * outlasts a guest that gets no processor for seconds. */
 int open_socket(uint16_t port, const char *device);
 
-/* send_whole hands size bytes to the kernel; it waits for room and repeats what
- * the kernel refused, counting in *refused. A datagram it returned from is in the
- * kernel exactly once. */
+/* send_whole hands size bytes to the kernel. It waits for room, repeats refused attempts and
+ * counts them in *refused. When it returns, the kernel has accepted the datagram exactly once. */
 void send_whole(int fd, const struct sockaddr *to, socklen_t to_size, const void *bytes, size_t size, uint64_t *refused);
 
 /* send_packet is send_whole in a bare Ethernet frame. */
@@ -129,15 +127,15 @@ void pin_neighbour(int fd, const struct sockaddr_in *to, const char *device, uns
 /* stream_open begins to listen. */
 void stream_open(const char *device, size_t block);
 
-/* stream_greet connects what can be connected now: guest me to every lower one.
- * Returns whether there is a connection with peer i. */
+/* stream_greet tries to connect guest me to every guest with a lower index. Returns whether
+ * there is a connection with peer i. */
 bool stream_greet(int me, int i, const struct sockaddr_in *to);
 
-/* stream_room tells whether all earlier blocks to peer i are in the kernel, so that
- * the next may be given. It hands over what it can. */
+/* stream_room sends as much pending data to peer i as possible, and reports whether the kernel
+ * has accepted all of it. */
 bool stream_room(int i);
 
-/* stream_send gives the next block for peer i. Only after stream_room. */
+/* stream_send queues the next block for peer i. stream_room must have returned true. */
 void stream_send(int i, const void *block);
 
 /* stream_next reads the next whole block of peer i into block. Returns false when
@@ -153,7 +151,7 @@ int stream_poll(struct pollfd *fds);
 
 /* kernel.c */
 
-/* kernel_drops is what the guest's own kernel threw away since it booted. */
+/* kernel_drops counts the packets that the guest's own kernel has dropped since it booted. */
 struct kernel_drops {
 	uint64_t udp_in_errors, udp_receive_buffer, udp_send_buffer, udp_checksum;
 	uint64_t tcp_timeouts, tcp_retransmits, tcp_resets;

@@ -1,6 +1,5 @@
-/* dirty rewrites memory, page by page, and knows what each page must hold: what
- * a checkpoint or a restart tore, lost, mixed up or brought back is found when
- * the page's turn comes.
+/* dirty rewrites memory page by page and checks each page first. It finds pages that a
+ * checkpoint or a restart has torn, lost, mixed up or reverted.
  *
  *	dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] MIB RATE [THREADS]
  *
@@ -9,11 +8,11 @@
  * every page once, in an order of its own that is not that of addresses, and
  * before it rewrites a page checks that it holds what the round before wrote.
  *
- * Every MS (1000) it writes a DIRTY line about the time since the last one, after
- * SECONDS (0 = never) DIRTY-END about all of it, and ends; for each bad page, up to
- * MAX_TOLD, a DIRTY-BAD line. A bad page is counted once, rewritten, and good again. With DEVICE a disk is kept busy, too
- * (records.c). With -b MIB, further memory is filled once and then only looked at,
- * a page for every BALLAST_EVERY that are rewritten: what no program writes.
+ * Every MS milliseconds (default 1000), it prints a DIRTY line. After SECONDS (0 = never),
+ * it prints DIRTY-END with the totals and exits. It prints DIRTY-BAD for the first
+ * MAX_TOLD bad pages. A bad page is counted once and then rewritten. With DEVICE, it also
+ * keeps a disk busy (records.c). With -b, it fills MIB of further memory once, and checks
+ * one page of it for every BALLAST_EVERY pages that it rewrites.
  */
 #include "dirty.h"
 
@@ -29,12 +28,12 @@
 
 #define MAX_THREADS 64
 
-/* SLICE is how often a thread with a rate looks at the clock: a millisecond, so
- * that the rate is one within any pause that matters. */
+/* SLICE is how often a thread with a rate reads the clock. A millisecond keeps the rate even
+ * on the time scale of a pause. */
 #define SLICE 0.001
 
-/* MAX_BACKLOG bounds what is made up for after the guest had no processor. More
- * would be a burst, which is not the load that was asked for. */
+/* MAX_BACKLOG bounds how much a thread catches up after the guest had no processor. More would
+ * be a burst, which is not the requested load. */
 #define MAX_BACKLOG 0.010
 
 /* UNPACED is how many pages a thread without a rate writes between two looks at
@@ -43,7 +42,7 @@
 
 #define MAX_TOLD 16
 
-/* BALLAST_EVERY makes looking at ballast a small part of the work. */
+/* BALLAST_EVERY keeps the checks of ballast a small part of the work. */
 #define BALLAST_EVERY 16
 
 struct part {
@@ -53,7 +52,7 @@ struct part {
 	uint64_t ballast_first, ballast_count;
 	double rate;			/* pages a second; 0 = as fast as possible */
 	_Atomic uint64_t written;	/* pages, since the start */
-	_Atomic uint64_t bad;		/* of them not what they should have been */
+	_Atomic uint64_t bad;		/* pages with wrong content */
 	_Atomic uint64_t gap_ns;	/* longest time between two slices since it was last asked for */
 
 	/* the thread's own */
@@ -63,7 +62,7 @@ struct part {
 	uint64_t ballast_at, since_ballast;
 };
 
-/* instant is how far the program was when. */
+/* instant records the progress of the program at one time. */
 struct instant {
 	double uptime;
 	uint64_t written;	/* pages */
@@ -97,7 +96,7 @@ static void next_round(struct part *p)
 		p->stride += 2;
 }
 
-/* expect counts and tells when a page is not number of generation. */
+/* expect counts and reports a page that does not have this number and generation. */
 static void expect(struct part *p, const struct page *page, uint64_t number, uint64_t generation)
 {
 	enum fault fault = page_check(page, number, generation);
@@ -138,7 +137,7 @@ static void rewrite(struct part *p, uint64_t pages)
 	atomic_fetch_add(&p->written, pages);
 }
 
-/* note_gap keeps the longest. */
+/* note_gap records the longest gap. */
 static void note_gap(struct part *p, double seconds)
 {
 	uint64_t ns = (uint64_t)(seconds * 1e9), most = atomic_load(&p->gap_ns);
@@ -194,8 +193,8 @@ static double positive(const char *text, const char *what, double least)
 	return v;
 }
 
-/* lay_out makes the memory, behind it ballast_mib of ballast, and fills both
- * with generation 0. */
+/* lay_out allocates the memory, followed by ballast_mib of ballast, and fills both with
+ * generation 0. */
 static uint64_t lay_out(uint64_t mib, uint64_t ballast_mib, double rate)
 {
 	uint64_t count = mib << 20 >> 12, ballast = ballast_mib << 20 >> 12;
@@ -224,8 +223,7 @@ static uint64_t lay_out(uint64_t mib, uint64_t ballast_mib, double rate)
 	return count;
 }
 
-/* report writes one line: how much is written, and how fast since *last, which
- * becomes now. */
+/* report prints the amount written and the rate since *last, and updates *last. */
 static void report(const char *kind, uint64_t pages, struct instant *last)
 {
 	uint64_t written = 0, bad = 0, gap = 0;

@@ -1,4 +1,4 @@
-/* What the parts of dirty share: the pattern of its pages and its disk records. */
+/* Declarations that the files of dirty share: the pattern of pages and disk records. */
 #ifndef FERMATA_DIRTY_H
 #define FERMATA_DIRTY_H
 
@@ -9,11 +9,10 @@
 
 #define PAGE_BYTES 4096
 
-/* page is what a page of memory, or a record on a disk, holds: which one it is,
- * how often it has been written, a checksum of the two, and words that follow
- * from that sum. So a page tells by itself whether it is whole, and its reader
- * knows to the bit what it must hold. Words differ in all their bytes:
- * neither compression nor deduplication makes such a page much smaller. */
+/* page is the content of a page of memory or of a record on a disk: its number, how often it
+ * has been written, a checksum of both, and words derived from that checksum. A reader can
+ * therefore check every bit. Neither compression nor deduplication makes such a page much
+ * smaller. */
 struct page {
 	uint64_t magic;
 	uint64_t number;	/* from 0 */
@@ -28,23 +27,23 @@ enum fault {
 	FAULT_STALE,	/* whole, of an earlier generation */
 	FAULT_EARLY,	/* whole, of a later one */
 	FAULT_MISPLACED,/* whole, another page's */
-	FAULT_TORN	/* nothing that was ever written at once */
+	FAULT_TORN	/* a mixture of several writes, or damaged */
 };
 
 extern const char *const fault_names[];
 
 /* pattern.c */
 
-/* page_write makes *p page number of generation. */
+/* page_write fills *p with the content for this number and generation. */
 void page_write(struct page *p, uint64_t number, uint64_t generation);
 
-/* page_check tells whether *p is page number of generation, to the last bit. */
+/* page_check compares every bit of *p with the content for this number and generation. */
 enum fault page_check(const struct page *p, uint64_t number, uint64_t generation);
 
 /* records.c */
 
-/* records writes numbered records to a device, round and round, each durable
- * before the next, and reads what it finds there first. */
+/* records writes numbered records to a device in a cycle. Each is durable before the next is
+ * written, and each slot is checked before it is overwritten. */
 struct records {
 	int fd;
 	uint64_t slots;		/* pages of the device in use */

@@ -1,5 +1,5 @@
-/* kernel.c reads what the guest's kernel dropped, so that such a loss is not
- * blamed on the wire. */
+/* kernel.c reads how many packets the guest's kernel has dropped, so that the network is not
+ * blamed for them. */
 #include "canary.h"
 
 #include <stdio.h>
@@ -20,8 +20,8 @@ static uint64_t read_number(const char *device, const char *name)
 	return v;
 }
 
-/* snmp_value finds the number called name in a file in the manner of /proc/net/snmp:
- * two lines a table, the first with names, the second with numbers. */
+/* snmp_value finds a counter by name in a file such as /proc/net/snmp. Each table there has a
+ * line of names and a line of numbers. */
 static uint64_t snmp_value(const char *path, const char *table, const char *name)
 {
 	char names[4096], numbers[4096], have[64];

@@ -1,4 +1,4 @@
-/* Console lines: what the programs of a guest tell the outside.
+/* The programs of a guest report their results as lines on the console.
  *
  * A line is
  *

@@ -34,7 +34,7 @@ void page_write(struct page *p, uint64_t number, uint64_t generation)
 		p->words[i] = word += STEP;
 }
 
-/* whole tells whether *p is what its own head says. */
+/* whole reports whether the content of *p matches its header. */
 static bool whole(const struct page *p)
 {
 	uint64_t word = sum_of(p->number, p->generation);

@@ -44,7 +44,7 @@ void records_step(struct records *r)
 	uint64_t slot = r->written % r->slots, round = r->written / r->slots;
 	off_t at = (off_t)(slot * PAGE_BYTES);
 
-	/* What lies there before the first round is not ours. */
+	/* Before the first round, the slot holds no record. */
 	if (round > 0) {
 		if (pread(r->fd, &record, sizeof record, at) != sizeof record)
 			give_up("read a record");

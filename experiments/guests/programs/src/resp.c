@@ -54,7 +54,7 @@ int resp_open(struct resp *r, const char *host, int seconds)
 	r->fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
 	if (r->fd < 0)
 		return -1;
-	/* The time limit of sending is connect's, too (socket(7)). */
+	/* The time limit for sending also applies to connect (socket(7)). */
 	if (setsockopt(r->fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof(limit)) != 0 ||
 	    setsockopt(r->fd, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof(limit)) != 0 ||
 	    setsockopt(r->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one)) != 0 ||
@@ -105,7 +105,7 @@ static int fill(struct resp *r)
 	return 0;
 }
 
-/* take returns the next n bytes and skips the two of the line end behind them. */
+/* take returns the next n bytes and skips the line end after them. */
 static char *take(struct resp *r, size_t n)
 {
 	while (r->have - r->used < n + 2)

@@ -1,10 +1,10 @@
-/* secret holds what no checkpoint may have, and looks whether it still does.
+/* secret keeps data in memory that no checkpoint may contain, and watches it.
  *
  *	secret [-o CONSOLE] PAGES HIDE
  *
- * PAGES of locked memory are registered with fermata-guest, if HIDE is 1, and then
- * filled with words that nobody else has. Every 50 ms it looks at them, and writes a
- * SECRET line when they are something else than they were: whole, zero or torn.
+ * It locks PAGES of memory, registers them with fermata-guest if HIDE is 1, and fills them
+ * with unique words. It checks them every 50 ms, and prints a SECRET line when their state
+ * has changed: whole, zero or torn.
  */
 #include "line.h"
 
@@ -16,10 +16,9 @@
 #include <time.h>
 #include <unistd.h>
 
-/* word is number i of the secret: a multiple of an odd number, so none is there twice;
- * not one of the first, which kernels hash with.
- * It is computed where it is needed, and in no other memory (experiments/guests:
- * SecretWord). */
+/* word returns word i of the secret. Multiples of an odd number never repeat. The first
+ * multiples are skipped, because kernels use them as hash constants. Words are computed when
+ * needed, so that no other memory contains them (SecretWord in experiments/guests). */
 static uint64_t word(uint64_t i) { return (i + 1000003) * 0x9e3779b97f4a7c15u; }
 
 static const char *state_of(const volatile uint64_t *words, uint64_t count)

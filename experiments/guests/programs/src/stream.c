@@ -54,8 +54,8 @@ static void up(int i, int fd)
 	streams[i].state = STATE_UP;
 }
 
-/* fail takes note of the end of a connection. Nothing makes it anew: what was on it
- * is lost, and counted so. */
+/* fail records the end of a connection. It is never opened again, so its blocks in flight
+ * count as lost. */
 static void fail(int i, const char *what)
 {
 	fprintf(stderr, "canary: stream with g%d: %s: %s\n", i, what, strerror(errno));
@@ -155,7 +155,7 @@ bool stream_next(int i, void *block)
 
 		if (n > 0) {
 			s->in_size += (size_t)n;
-		} else if (n == 0) {	/* its canary has ended, or its lost blocks will tell */
+		} else if (n == 0) {	/* its canary has ended, or its blocks will count as lost */
 			close(s->fd);
 			s->state = STATE_NONE;
 		} else if (errno == EAGAIN) {

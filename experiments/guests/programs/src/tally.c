@@ -49,7 +49,7 @@ static void value_of(uint64_t step, char *to)
 		n += sprintf(to + n, "%016" PRIx64, hash += 0x9e3779b97f4a7c15u);
 }
 
-/* wrong counts and tells what is not as it must be. */
+/* wrong counts and reports a wrong value. */
 static void wrong(const char *what, int host, uint64_t want, const char *got)
 {
 	if (bad++ < 16)
@@ -111,7 +111,7 @@ static int find_master(void)
 
 		for (int h = 0; h < HOSTS; h++) {
 			int is = role(h);
-			/* A master that has begun anew is none: it waits to be filled. */
+			/* A master that has rebooted is empty and must not be used. */
 			if (is == 'm' && (!begun || counter(h) >= (int64_t)done))
 				return h;
 			followed |= is == 's';
@@ -163,7 +163,7 @@ static int scan(int host)
 	return 0;
 }
 
-/* step does the next one. Returns how many replicas have it, or -1. */
+/* step performs the next step. Returns how many replicas have it, or -1. */
 static int step(int master)
 {
 	struct resp *r = &connections[master];
