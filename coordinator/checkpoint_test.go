@@ -142,7 +142,7 @@ func TestCheckpoint_PointsTooFarApart(t *testing.T) {
 	if l.runningGuests("web") != 2 {
 		t.Errorf("%d guests run, want 2", l.runningGuests("web"))
 	}
-	if _, err := follow(c.TakeCheckpoint(t.Context(), &api.CheckpointRequest{Cluster: "web", Cut: api.Cut(round.CutBarrier).Enum()})); err != nil {
+	if _, err := follow(c.TakeCheckpoint(t.Context(), &api.CheckpointRequest{Cluster: "web", Cut: api.CutOf(round.CutBarrier).Enum()})); err != nil {
 		t.Errorf("checkpoint with a barrier: %v", err)
 	}
 	l.agents["n2"].SetAhead(4 * time.Second)

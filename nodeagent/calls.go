@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -50,18 +51,17 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 		req.Members = append(req.Members, round.NodeID(n))
 	}
 	req.Call = round.CallPrepare
-	if _, known := api.CaptureMode_name[int32(in.Mode)]; !known {
-		return nil, fault.New(fault.Invalid, "capture mode %d: unknown to this version of the agent", in.Mode)
-	}
-	if _, known := api.Cut_name[int32(in.Cut)]; !known {
-		return nil, fault.New(fault.Invalid, "cut %d: unknown to this version of the agent", in.Cut)
+	mode, modeErr := in.Mode.Domain()
+	cut, cutErr := in.Cut.Domain()
+	if err := cmp.Or(modeErr, cutErr); err != nil {
+		return nil, err
 	}
 	req.Options = round.Options{
 		PauseBudget:     atMostAnHour(in.PauseBudgetMs),
-		Cut:             round.Cut(in.Cut),
+		Cut:             cut,
 		SkewBudget:      atMostAnHour(in.SkewBudgetMs),
 		DiscardChannels: in.DiscardChannels,
-		Mode:            round.Mode(in.Mode), Full: in.Full, Audit: in.Audit,
+		Mode:            mode, Full: in.Full, Audit: in.Audit,
 	}
 	if _, err := r.Call(ctx, req); err != nil {
 		return nil, err

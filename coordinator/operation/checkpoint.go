@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -93,16 +94,15 @@ func (c *checkpoint) earlier(ctx context.Context) (*api.Checkpoint, error) {
 
 // optionsOf returns the options of the round.
 func optionsOf(req *api.CheckpointRequest, s *spec.Spec) (round.Options, error) {
+	mode, modeErr := req.GetMode().Domain()
+	cut, cutErr := cutFor(req, s)
+	if err := cmp.Or(modeErr, cutErr); err != nil {
+		return round.Options{}, err
+	}
 	options := round.Options{
 		PauseBudget: s.Policies.PauseBudget, DiscardChannels: req.GetDiscardChannels(),
-		Cut: cutFor(req, s), SkewBudget: s.Policies.SkewBudget,
-		Mode: round.Mode(req.GetMode()), Full: req.GetFull(), Audit: req.GetAudit(),
-	}
-	if req.GetMode() < 0 || req.GetMode() > api.CaptureMode(round.ModeStop) {
-		return options, fault.New(fault.Invalid, "capture mode %d is unknown", req.GetMode())
-	}
-	if _, known := api.Cut_name[int32(req.GetCut())]; !known {
-		return options, fault.New(fault.Invalid, "cut %d is unknown", req.GetCut())
+		Cut: cut, SkewBudget: s.Policies.SkewBudget,
+		Mode: mode, Full: req.GetFull(), Audit: req.GetAudit(),
 	}
 	return options, fault.Wrap(fault.Invalid, options.Check(), "")
 }
@@ -272,12 +272,12 @@ func (r *Runner) membersOf(ctx context.Context, c store.Cluster) ([]deploy.Node,
 
 // cutFor returns the requested kind of cut, or the one that suits the cluster. Frames that
 // bypass the fabric carry no colour, so they need a barrier.
-func cutFor(req *api.CheckpointRequest, s *spec.Spec) round.Cut {
+func cutFor(req *api.CheckpointRequest, s *spec.Spec) (round.Cut, error) {
 	if req.Cut != nil {
-		return round.Cut(req.GetCut())
+		return req.GetCut().Domain()
 	}
 	if len(s.OffFabric()) > 0 {
-		return round.CutBarrier
+		return round.CutBarrier, nil
 	}
-	return round.CutColoured
+	return round.CutColoured, nil
 }

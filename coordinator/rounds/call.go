@@ -56,9 +56,9 @@ func (r *run) wire() *api.Round {
 func (r *run) prepare(ctx context.Context, client api.NodeClient, req round.Request) error {
 	msg := &api.PrepareRoundRequest{
 		Round: r.wire(), DiscardChannels: req.Options.DiscardChannels,
-		Mode: api.CaptureMode(req.Options.Mode), Full: req.Options.Full, Audit: req.Options.Audit,
+		Mode: api.CaptureModeOf(req.Options.Mode), Full: req.Options.Full, Audit: req.Options.Audit,
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
-		Cut:           api.Cut(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
+		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
 	}
 	for _, m := range req.Members {
 		msg.Nodes = append(msg.Nodes, string(m))

@@ -99,7 +99,8 @@ type Config struct {
 type Driver struct {
 	cfg Config // immutable
 
-	// turns holds one value per node that is writing. Nil: no limit.
+	// turns holds one value per node that is writing. Nil: no limit. It is not a semaphore, because
+	// takeTurn also waits for a ticker.
 	turns chan struct{}
 
 	// decisions counts the calls to the repository. They may outlive their round.

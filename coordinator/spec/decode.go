@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fermata/protocol/fault"
+	"fermata/protocol/outside"
 )
 
 // Decode decodes and checks a specification. name is the file name for error messages.
@@ -30,6 +31,15 @@ func Decode(name string, data []byte) (*Spec, error) {
 	return s, nil
 }
 
+// Notices returns one line for each key of a valid file that has a newer name.
+func Notices(file string, data []byte) []string {
+	problems := &Problems{File: file}
+	if root := parse(data, problems); root.present() {
+		decodeSpec(root)
+	}
+	return problems.notices
+}
+
 // Stored decodes the specification that the coordinator has stored for a cluster. On error
 // (corrupt) the record is damaged.
 func Stored(cluster string, canonical []byte) (*Spec, error) {
@@ -48,7 +58,7 @@ func decodeSpec(root place) *Spec {
 	if !ok {
 		return nil
 	}
-	s := &Spec{Policy: Spread, Policies: Policies{PauseBudget: defaultPauseBudget, SkewBudget: defaultSkewBudget, Outside: OutsideDrop}}
+	s := &Spec{Policy: Spread, Policies: Policies{PauseBudget: defaultPauseBudget, SkewBudget: defaultSkewBudget}}
 	if at, given := f["name"]; given {
 		s.Name = at.word()
 	} else {
@@ -72,7 +82,7 @@ func decodeSpec(root place) *Spec {
 }
 
 // decodeNetworks decodes the networks. Uplinks without a policy get that of the cluster.
-func decodeNetworks(at place, outside Outside) []Network {
+func decodeNetworks(at place, usual outside.Policy) []Network {
 	var list []Network
 	for _, item := range at.items(maxNetworks) {
 		f, ok := item.fields("name", "mtu", "uplink", "outside", "bridge")
@@ -92,10 +102,10 @@ func decodeNetworks(at place, outside Outside) []Network {
 			n.MTU = mtu.number(minMTU, maxMTU)
 		}
 		if uplink, given := f["uplink"]; given {
-			n.Uplink, n.Outside = uplink.word(), outside
+			n.Uplink, n.Outside = uplink.word(), usual
 		}
 		if policy, given := f["outside"]; given {
-			n.Outside = Outside(policy.oneOf(outsidePolicies...))
+			n.Outside = policy.outside()
 			if n.Uplink == "" {
 				policy.problem("applies to an uplink, but the network has none")
 			}
@@ -111,7 +121,11 @@ func decodeNetworks(at place, outside Outside) []Network {
 	return list
 }
 
-var outsidePolicies = []string{string(OutsideDrop), string(OutsideAllow), string(OutsideHold)}
+// outside reads the policy of an uplink.
+func (p place) outside() outside.Policy {
+	names := outside.Names()
+	return outside.Policy(slices.Index(names, p.oneOf(names...)))
+}
 
 func (s *Spec) decodePlacement(at place) {
 	f, _ := at.fields("policy")
@@ -129,7 +143,7 @@ func (s *Spec) decodePolicies(at place) {
 		s.Policies.SkewBudget = p.duration(0, maxSkewBudget)
 	}
 	if p, given := f["outside"]; given {
-		s.Policies.Outside = Outside(p.oneOf(outsidePolicies...))
+		s.Policies.Outside = p.outside()
 	}
 	if p, given := f["checkpoint"]; given {
 		s.Policies.Checkpoint = decodeSchedule(p)

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 
+	"fermata/imageio/extent"
+
 	"go.yaml.in/yaml/v3"
 )
 
@@ -81,12 +83,16 @@ func (s *Spec) Encode() ([]byte, error) {
 		Name:      s.Name,
 		Placement: filePlacement{Policy: string(s.Policy)},
 		Policies: filePolicies{
-			PauseBudget: s.Policies.PauseBudget.String(), SkewBudget: s.Policies.SkewBudget.String(), Outside: string(s.Policies.Outside),
+			PauseBudget: s.Policies.PauseBudget.String(), SkewBudget: s.Policies.SkewBudget.String(), Outside: s.Policies.Outside.String(),
 			Checkpoint: fileScheduleOf(s.Policies.Checkpoint),
 		},
 	}
 	for _, n := range s.Networks {
-		f.Networks = append(f.Networks, fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Outside: string(n.Outside), Bridge: n.Bridge})
+		network := fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Bridge: n.Bridge}
+		if n.Uplink != "" {
+			network.Outside = n.Outside.String()
+		}
+		f.Networks = append(f.Networks, network)
 	}
 	for i := range s.Guests {
 		f.Guests = append(f.Guests, fileGuestOf(&s.Guests[i]))
@@ -137,9 +143,9 @@ func fileGuestOf(g *Guest) fileGuest {
 	return f
 }
 
-func fileRanges(ranges []Range) (out []fileRange) {
+func fileRanges(ranges []extent.Extent) (out []fileRange) {
 	for _, r := range ranges {
-		out = append(out, fileRange{Start: fmt.Sprintf("%#x", r.Start), Size: formatSize(r.Bytes)})
+		out = append(out, fileRange{Start: fmt.Sprintf("%#x", r.Off), Size: formatSize(uint64(r.Len))})
 	}
 	return out
 }

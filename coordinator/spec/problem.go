@@ -23,6 +23,8 @@ type Problems struct {
 	File    string
 	List    []Problem
 	Omitted int // number of further problems
+
+	notices []string // see Notices
 }
 
 // Error returns one line per problem: cluster.yaml:12: guests[1].memory: reason.

@@ -3,6 +3,7 @@ package spec
 import (
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -41,7 +42,7 @@ func (p place) nodeName() string {
 // oneOf reads a value that must be one of words.
 func (p place) oneOf(words ...string) string {
 	s, ok := p.text()
-	if ok && !contains(words, s) {
+	if ok && !slices.Contains(words, s) {
 		p.problem("%s is not one of %s", clip(s), strings.Join(words, ", "))
 	}
 	return s

@@ -13,7 +13,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"fermata/imageio/extent"
 	"fermata/protocol/api"
+	"fermata/protocol/outside"
 )
 
 // Limits of a specification. They bound the memory that a file can take up in the
@@ -69,17 +71,6 @@ const (
 	Pack   Policy = "pack"   // on as few nodes as possible
 )
 
-// Outside says what happens to frames that guests send out of their cluster through an
-// uplink.
-type Outside string
-
-// The policies for uplinks. All of them deliver incoming frames.
-const (
-	OutsideDrop  Outside = "drop"               // no frame leaves; the default
-	OutsideAllow Outside = "allow"              // frames leave at once
-	OutsideHold  Outside = "hold-until-durable" // a frame is held until a checkpoint that covers it is durable
-)
-
 // Spec is a complete cluster specification, as returned by Decode.
 type Spec struct {
 	Name     string
@@ -97,7 +88,7 @@ type Network struct {
 	// Uplink is the bridge to which one node connects the network, by its name in the
 	// agents' configuration; empty: none. Outside is the policy for this uplink.
 	Uplink  string
-	Outside Outside
+	Outside outside.Policy
 	// Bridge is the bridge that carries the network on every node instead of the fabric.
 	// Frames in flight on a bridge are not recorded. Cannot be combined with Uplink.
 	Bridge string
@@ -112,7 +103,7 @@ type Policies struct {
 	// the clocks of their nodes. A checkpoint whose cuts are further apart fails. No guest
 	// is paused for it. 0: only the pause budget limits this time.
 	SkewBudget time.Duration
-	Outside    Outside // default for uplinks without a policy
+	Outside    outside.Policy // default for uplinks without a policy
 	Checkpoint Schedule
 }
 
@@ -133,16 +124,14 @@ type Guest struct {
 	GuestAgent  bool   // the guest runs QEMU's guest agent
 	GuestTool   bool   // the guest has a port for fermata-guest
 
-	// ExcludedMemory is never read. A restart fills it with zeros.
-	ExcludedMemory []Range
+	// ExcludedMemory is never read. A restart fills it with zeros. The ranges are whole pages of
+	// guest-physical memory, in the order of the file.
+	ExcludedMemory []extent.Extent
 
 	// Adopt is the QMP socket, on Node, of a QEMU that was started outside Fermata. The
 	// machine of this guest is not specified here, because it already exists.
 	Adopt string
 }
-
-// Range is a range of guest-physical memory in whole pages.
-type Range struct{ Start, Bytes uint64 }
 
 // Disk is one disk of a guest.
 type Disk struct {
@@ -187,7 +176,7 @@ func (s *Spec) GuestSpecs() []*api.GuestSpec {
 			GuestTool:   g.GuestTool,
 		}
 		for _, r := range g.ExcludedMemory {
-			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: r.Start, Bytes: r.Bytes})
+			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})
 		}
 		for _, d := range g.Disks {
 			a.Disks = append(a.Disks, &api.DiskSpec{Name: d.Name, Path: d.Path, Format: d.Format, ReadOnly: d.ReadOnly, Werror: d.WriteError, Rerror: d.ReadError, QuotaBytes: d.QuotaBytes})
@@ -215,21 +204,10 @@ func (s *Spec) Uplinks() []*api.Uplink {
 	var all []*api.Uplink
 	for _, n := range s.Networks {
 		if n.Uplink != "" {
-			all = append(all, &api.Uplink{Network: n.Name, Bridge: n.Uplink, Outside: n.Outside.wire(), Mtu: s.mtu(n.Name)})
+			all = append(all, &api.Uplink{Network: n.Name, Bridge: n.Uplink, Outside: api.OutsideOf(n.Outside), Mtu: s.mtu(n.Name)})
 		}
 	}
 	return all
-}
-
-func (o Outside) wire() api.Outside {
-	switch o {
-	case OutsideAllow:
-		return api.Outside_OUTSIDE_ALLOW
-	case OutsideHold:
-		return api.Outside_OUTSIDE_HOLD_UNTIL_DURABLE
-	default:
-		return api.Outside_OUTSIDE_DROP
-	}
 }
 
 // mtu returns the MTU that a network's cards announce to their guests, or 0 for the

@@ -14,6 +14,7 @@ import (
 
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
+	"fermata/protocol/outside"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -193,7 +194,7 @@ guests:
 	if s.Guests[0].MemoryBytes != 1<<30 || s.Guests[1].MemoryBytes != 64<<20 {
 		t.Errorf("memory %d and %d, want 1 GiB and 64 MiB", s.Guests[0].MemoryBytes, s.Guests[1].MemoryBytes)
 	}
-	if s.Policies.PauseBudget != 10*time.Second || s.Policies.SkewBudget != 5*time.Second || s.Policy != spec.Spread || s.Policies.Outside != spec.OutsideDrop {
+	if s.Policies.PauseBudget != 10*time.Second || s.Policies.SkewBudget != 5*time.Second || s.Policy != spec.Spread || s.Policies.Outside != outside.Drop {
 		t.Errorf("policies %+v, %s; want the defaults", s.Policies, s.Policy)
 	}
 }
@@ -304,4 +305,18 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestNotices_NameTheNewKey(t *testing.T) {
+	data, err := os.ReadFile("testdata/good/former_keys.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want []string
+	for _, line := range []string{"5", "10", "15"} {
+		want = append(want, "f:"+line+": the key confidential is now called excluded_memory")
+	}
+	if diff := cmp.Diff(want, spec.Notices("f", data)); diff != "" {
+		t.Error(diff)
+	}
 }

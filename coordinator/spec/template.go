@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"fermata/imageio/extent"
 )
 
 // template holds the common values of the guests in one entry. Texts may still contain
@@ -105,19 +107,19 @@ func decodeTemplate(f map[string]place) *template {
 }
 
 // decodeRanges reads the ranges of excluded memory.
-func decodeRanges(at place) (ranges []Range) {
+func decodeRanges(at place) (ranges []extent.Extent) {
 	for _, item := range at.items(maxRanges) {
 		f, ok := item.fields("start", "size")
 		if !ok {
 			continue
 		}
-		var r Range
+		var start, size uint64
 		right := true
 		for _, part := range []struct {
 			key  string
 			into *uint64
 			read func(place) (uint64, bool)
-		}{{"start", &r.Start, place.address}, {"size", &r.Bytes, place.pages}} {
+		}{{"start", &start, place.address}, {"size", &size, place.pages}} {
 			p, given := f[part.key]
 			if !given {
 				missing(item, part.key)
@@ -130,10 +132,11 @@ func decodeRanges(at place) (ranges []Range) {
 		if !right {
 			continue
 		}
-		if r.Start+r.Bytes > maxAddress {
+		if start+size > maxAddress {
 			item.problem("ends beyond the address space of any guest")
 		}
-		if slices.ContainsFunc(ranges, func(o Range) bool { return o.Start < r.Start+r.Bytes && r.Start < o.Start+o.Bytes }) {
+		r := extent.Extent{Off: int64(start), Len: int64(size)}
+		if slices.ContainsFunc(ranges, func(o extent.Extent) bool { return o.Off < r.End() && r.Off < o.End() }) {
 			item.problem("overlaps another range")
 		}
 		ranges = append(ranges, r)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -125,9 +126,10 @@ func (p place) fields(known ...string) (map[string]place, bool) {
 		at := p.child(shortKey(key.Value), value)
 		name := key.Value
 		if now, former := renamed[name]; former {
+			p.in.notices = append(p.in.notices, fmt.Sprintf("%s:%d: the key %s is now called %s", p.in.File, key.Line, name, now))
 			name = now
 		}
-		if key.Kind != yaml.ScalarNode || !contains(known, name) {
+		if key.Kind != yaml.ScalarNode || !slices.Contains(known, name) {
 			place{key, p.path, p.in}.problem("unknown key %s (known: %s)", keyText(key), strings.Join(known, ", "))
 			continue
 		}
@@ -138,15 +140,6 @@ func (p place) fields(known ...string) (map[string]place, bool) {
 		found[name] = at
 	}
 	return found, true
-}
-
-func contains(list []string, s string) bool {
-	for _, one := range list {
-		if one == s {
-			return true
-		}
-	}
-	return false
 }
 
 // keyText formats a key, which may be of any type, for example a mapping.

@@ -51,7 +51,7 @@ type Client struct {
 	done   chan struct{} // closed by the reader when it has ended
 	reader sync.WaitGroup
 
-	sending chan struct{} // a lock for writing to conn, for which a caller can wait with a context
+	sending chan struct{} // a lock for writing to conn; not a semaphore, because its wait also ends with done
 
 	mu      sync.Mutex
 	lastID  uint64                   // guarded by mu

@@ -62,7 +62,7 @@ says what to change.
 			if err != nil {
 				return app.Usagef("--mode %s: want auto, live or stop", mode)
 			}
-			req.Mode = api.CaptureMode(m)
+			req.Mode = api.CaptureModeOf(m)
 			if err := (round.Options{Mode: m, Full: req.Full, Audit: req.Audit}).Check(); err != nil {
 				return app.Usage(err)
 			}
@@ -71,7 +71,7 @@ says what to change.
 				if err != nil {
 					return app.Usagef("--cut %s: want %s, coloured or barrier", cut, cutAuto)
 				}
-				req.Cut = api.Cut(kind).Enum()
+				req.Cut = api.CutOf(kind).Enum()
 			}
 			if req.DiscardChannels {
 				o.Env.Notice("warning: --discard-channels: a restart from this checkpoint loses the frames that were in flight")

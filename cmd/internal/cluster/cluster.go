@@ -92,6 +92,9 @@ func loadSpec(env *app.Env, file string) (name string, data []byte, err error) {
 	if err != nil {
 		return "", nil, specError(env, shown, err)
 	}
+	for _, notice := range spec.Notices(shown, raw) {
+		env.Notice("%s", notice)
+	}
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", nil, fmt.Errorf("resolve paths of %s: %w", shown, err)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"fermata/cmd/internal/render"
 	"fermata/protocol/api"
-	"fermata/protocol/round"
 )
 
 // Checkpoints is the output of "checkpoints list".
@@ -116,7 +115,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		ID: m.GetId(), Cluster: m.GetCluster(), Epoch: m.GetEpoch(), Label: m.GetLabel(),
 		Created:     instant(m.GetCreatedUnixNs()),
 		QEMUVersion: m.GetQemuVersion(),
-		Cut:         round.Cut(m.GetCut()).String(),
+		Cut:         word("CUT_", m.GetCut().String()),
 		SkewMS:      millis(m.GetSkewUs()), ResumedMS: millis(m.GetResumedUs()), DurableMS: millis(m.GetDurableUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		UniqueBytes: m.GetUniqueBytes(), NewBytes: m.GetNewBytes(), StoredBytes: m.GetStoredBytes(),
