@@ -7,15 +7,15 @@ import (
 	"fermata/protocol/fault"
 )
 
-// Watch keeps track of lost nodes until the term ends, and logs each node that is lost or
-// comes back.
+// Watch keeps track of lost nodes until the term ends, and logs each node that is lost.
 func (r *Registry) Watch() {
 	ticker := time.NewTicker(min(time.Second, r.cfg.LeaseTTL/4))
 	defer ticker.Stop()
 	for {
+		asked := time.Now()
 		infos, err := r.cfg.Store.Nodes(r.cfg.Term.Context())
 		if err == nil && time.Since(r.begun) > r.cfg.LeaseTTL {
-			r.noteLost(infos)
+			r.noteLost(infos, asked)
 		}
 		select {
 		case <-ticker.C:
@@ -25,24 +25,31 @@ func (r *Registry) Watch() {
 	}
 }
 
-// noteLost compares the nodes with the previous look at them. A node is lost when its lease
-// has expired. A new term first waits for one lease, so that every node has had time to
+// noteLost records the nodes whose lease had expired at the time asked, unless they have
+// registered since. A new term first waits for one lease, so that every node has had time to
 // register.
-func (r *Registry) noteLost(infos []*api.NodeInfo) {
+func (r *Registry) noteLost(infos []*api.NodeInfo, asked time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, info := range infos {
 		name, seen := info.GetName(), time.Unix(0, info.GetLastSeenUnixNs())
-		_, was := r.lost[name]
-		switch {
-		case was && info.GetAlive():
-			delete(r.lost, name)
-			r.cfg.Logger.Info("node is back", "node", name)
-		case !was && !info.GetAlive():
+		if _, was := r.lost[name]; !was && !info.GetAlive() && r.heard[name].Before(asked) {
 			r.lost[name] = seen
 			r.cfg.Logger.Warn("node is lost: its agent no longer registers", "node", name,
 				"last-seen", seen.UTC().Format(time.RFC3339), "guests", len(info.GetGuests()))
 		}
+	}
+}
+
+// noteAlive records that a node has registered. It must stop counting as lost at once, because the
+// next command sees its lease and uses it.
+func (r *Registry) noteAlive(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.heard[name] = time.Now()
+	if _, was := r.lost[name]; was {
+		delete(r.lost, name)
+		r.cfg.Logger.Info("node is back", "node", name)
 	}
 }
 

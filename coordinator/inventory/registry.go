@@ -40,12 +40,16 @@ type Registry struct {
 
 	mu           sync.Mutex
 	incarnations map[string]string    // incarnation of each node's agent; guarded by mu
+	heard        map[string]time.Time // when each node last registered; guarded by mu
 	lost         map[string]time.Time // when each lost node was last seen; guarded by mu
 }
 
 // New returns the registry for a term that begins now.
 func New(cfg Config) *Registry {
-	return &Registry{cfg: cfg, begun: time.Now(), incarnations: map[string]string{}, lost: map[string]time.Time{}}
+	return &Registry{
+		cfg: cfg, begun: time.Now(),
+		incarnations: map[string]string{}, heard: map[string]time.Time{}, lost: map[string]time.Time{},
+	}
 }
 
 // Lookup returns a node as it registered.
@@ -92,6 +96,7 @@ func (r *Registry) Register(ctx context.Context, req *api.RegisterRequest) (*api
 	if err := r.cfg.Store.PutNode(ctx, r.cfg.Term.Fence(), info, ttl); err != nil {
 		return nil, fmt.Errorf("register node %s: %w", info.GetName(), err)
 	}
+	r.noteAlive(info.GetName())
 	r.noteIncarnation(info)
 	superseded, err := r.superseded(ctx, info)
 	if err != nil {
