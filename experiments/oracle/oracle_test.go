@@ -289,7 +289,7 @@ func (s *store) remove() {
 }
 
 // put stores a cut and reads the image back, using only the packs of this cut.
-func (s *store) put(c *capture.Cut, epoch int, audit bool) (*repository.Image, []byte) {
+func (s *store) put(c *capture.Snapshot, epoch int, audit bool) (*repository.Image, []byte) {
 	s.t.Helper()
 	ctx := s.t.Context()
 	src, err := c.Source("ram0")
@@ -483,7 +483,7 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 			t.Fatal(err)
 		}
 		begun := time.Now()
-		c, err := tr.Cut(patience, nil)
+		c, err := tr.Snapshot(patience, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,7 +5,7 @@ import (
 	"math/bits"
 )
 
-// bitmap is a set of the units of one leaf. The zero value is empty.
+// bitmap is a set of the units of one chunk. The zero value is empty.
 type bitmap [maxUnits / 64]uint64
 
 func (b *bitmap) has(i int) bool { return b[i/64]&(1<<(i%64)) != 0 }

@@ -47,9 +47,9 @@ type Copier struct {
 
 	leftBehind sync.WaitGroup // work in the background
 
-	ready bool  // Arm has succeeded, so that place can be used
-	place *Warm // owned by the work of Arm until that has ended
-	copy  *Copy // owned by the work of Fix until that has ended
+	ready  bool  // Arm has succeeded, so that buffer can be used
+	buffer *Warm // owned by the work of Arm until that has ended
+	copy   *Copy // owned by the work of Fix until that has ended
 }
 
 // Copier returns a Volume for f. If the piece does not fit into the budget, overflow has to store
@@ -58,9 +58,9 @@ func (b *Budget) Copier(f File, overflow func(context.Context, Piece) error) *Co
 	return &Copier{budget: b, file: f, overflow: overflow}
 }
 
-// placeBudget bounds how long Arm prepares memory for the copy. If Arm takes longer, Fix prepares
+// bufferBudget bounds how long Arm prepares memory for the copy. If Arm takes longer, Fix prepares
 // the memory itself, which only makes the pause longer.
-const placeBudget = 5 * time.Second
+const bufferBudget = 5 * time.Second
 
 // Arm implements Volume. It prepares memory for the copy of guest memory, and does nothing for
 // disks.
@@ -68,14 +68,14 @@ func (c *Copier) Arm(ctx context.Context, _ bool) error {
 	if !c.file.mappable() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, placeBudget)
+	ctx, cancel := context.WithTimeout(ctx, bufferBudget)
 	defer cancel()
 	err := c.apart(ctx, func() error {
 		f, err := os.Open(c.file.Path)
 		if err != nil {
 			return err
 		}
-		c.place, err = c.budget.Warm(ctx, f, c.file.Size)
+		c.buffer, err = c.budget.Warm(ctx, f, c.file.Size)
 		return errors.Join(err, f.Close())
 	})
 	c.ready = err == nil
@@ -120,7 +120,7 @@ func (c *Copier) take(ctx context.Context, hidden extent.Set) (fits bool, err er
 	}
 	switch {
 	case c.ready:
-		c.copy, err = c.place.Copy(ctx, f, hidden)
+		c.copy, err = c.buffer.Copy(ctx, f, hidden)
 	case c.file.mappable():
 		c.copy, err = c.budget.CopyMemory(ctx, f, size, hidden)
 	default:
@@ -172,8 +172,8 @@ func (c *Copier) apart(ctx context.Context, work func() error) error {
 func (c *Copier) Disarm() error {
 	c.leftBehind.Wait()
 	var errs []error
-	if c.place != nil {
-		errs = append(errs, c.place.Close())
+	if c.buffer != nil {
+		errs = append(errs, c.buffer.Close())
 	}
 	if c.copy != nil {
 		errs = append(errs, c.copy.Close())

@@ -15,11 +15,11 @@ const slabBytes = 2 << 20
 const noSlot = -1
 
 // pool stores pre-images: the content that units had at the cut, saved before the guest wrote to
-// them. The slots of a leaf form a list, linked by index, so that taking a slot does not allocate
+// them. The slots of a chunk form a list, linked by index, so that taking a slot does not allocate
 // memory.
 //
-// Concurrency: safe for use by several goroutines. Only the holder of a leaf's lock may access the
-// bytes and links of the leaf's slots.
+// Concurrency: safe for use by several goroutines. Only the holder of a chunk's lock may access the
+// bytes and links of the chunk's slots.
 type pool struct {
 	budget *Budget // immutable
 	unit   int64   // size of a slot, in bytes; immutable
@@ -35,8 +35,8 @@ type pool struct {
 
 // slot is the list entry of a pre-image.
 type slot struct {
-	next int32 // next slot of the same leaf or of the free list, or noSlot
-	unit int32 // index of the unit in its leaf
+	next int32 // next slot of the same chunk or of the free list, or noSlot
+	unit int32 // index of the unit in its chunk
 }
 
 func newPool(b *Budget, unit int64) *pool { return &pool{budget: b, unit: unit, free: noSlot} }

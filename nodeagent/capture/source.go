@@ -11,7 +11,7 @@ import (
 	"fermata/nodeagent/storage"
 )
 
-// sweepBytes is how much of a leaf a Source reads at a time. A write of the guest to that leaf
+// sweepBytes is how much of a chunk a Source reads at a time. A write of the guest to that chunk
 // waits meanwhile, some 50 µs.
 const sweepBytes = 256 << 10
 
@@ -19,17 +19,17 @@ const sweepBytes = 256 << 10
 //
 // Concurrency: several goroutines may call ReadAt.
 type Source struct {
-	cut    *Cut
+	cut    *Snapshot
 	region *region
-	taken  extent.Set // leaves that the cut takes; immutable
-	change extent.Set // leaves that may have been written to since the cut's base; immutable
+	taken  extent.Set // chunks that the cut takes; immutable
+	change extent.Set // chunks that may have been written to since the cut's base; immutable
 }
 
 var _ io.ReaderAt = (*Source)(nil)
 
 // Source returns the memory block with the given name. It may only be called once for each block,
 // before any part of the block is read.
-func (c *Cut) Source(name string) (*Source, error) {
+func (c *Snapshot) Source(name string) (*Source, error) {
 	i := slices.IndexFunc(c.tracker.regions, func(r *region) bool { return r.name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("memory %s is not tracked", name)
@@ -38,7 +38,7 @@ func (c *Cut) Source(name string) (*Source, error) {
 }
 
 // Open implements Instant. It returns the Sources of all memory blocks.
-func (c *Cut) Open(context.Context) ([]Piece, error) {
+func (c *Snapshot) Open(context.Context) ([]Piece, error) {
 	pieces := make([]Piece, 0, len(c.tracker.regions))
 	for _, r := range c.tracker.regions {
 		pieces = append(pieces, Piece{storage.KindMemory, r.name, c.source(r)})
@@ -46,11 +46,11 @@ func (c *Cut) Open(context.Context) ([]Piece, error) {
 	return pieces, nil
 }
 
-func (c *Cut) source(r *region) *Source {
+func (c *Snapshot) source(r *region) *Source {
 	s := &Source{
 		cut: c, region: r,
-		taken:  c.extents(r, func(l *leaf) bool { return l.capturing }),
-		change: c.extents(r, func(l *leaf) bool { return l.changed }),
+		taken:  c.extents(r, func(ch *chunk) bool { return ch.capturing }),
+		change: c.extents(r, func(ch *chunk) bool { return ch.changed }),
 	}
 	c.taken.Add(s.taken.Bytes())
 	return s
@@ -59,23 +59,23 @@ func (c *Cut) source(r *region) *Source {
 // Size returns the size of the block, including holes, in bytes.
 func (s *Source) Size() int64 { return s.region.size }
 
-// Data returns the leaves that the cut takes. In a full cut, all other leaves are zero. In an
+// Data returns the chunks that the cut takes. In a full cut, all other chunks are zero. In an
 // incremental one, they are the same as at its base.
 func (s *Source) Data() extent.Set { return s.taken }
 
-// Changed returns the leaves that may have been written to since the cut's base.
+// Changed returns the chunks that may have been written to since the cut's base.
 func (s *Source) Changed() extent.Set { return s.change }
 
 // Full reports whether the cut takes all memory.
 func (s *Source) Full() bool { return s.cut.full }
 
-// Urgent returns the offset of a leaf for which a writer is waiting. ok is false if there is none.
+// Urgent returns the offset of a chunk for which a writer is waiting. ok is false if there is none.
 func (s *Source) Urgent() (off int64, ok bool) {
 	s.cut.mu.Lock()
 	defer s.cut.mu.Unlock()
 	for _, w := range s.cut.waits {
 		if w.region == s.region {
-			return int64(w.index) * leafBytes, true
+			return int64(w.index) * chunkBytes, true
 		}
 	}
 	return 0, false
@@ -91,7 +91,7 @@ func (s *Source) ReadAt(p []byte, off int64) (int, error) {
 	for done < len(p) && off < s.region.size {
 		n := int(min(int64(len(p)-done), sweepBytes-off%sweepBytes, s.region.size-off))
 		if s.region.unit > sweepBytes {
-			n = int(min(int64(len(p)-done), leafBytes-off%leafBytes, s.region.size-off))
+			n = int(min(int64(len(p)-done), chunkBytes-off%chunkBytes, s.region.size-off))
 		}
 		if err := s.sweep(p[done:done+n], off); err != nil {
 			return done, err
@@ -104,77 +104,77 @@ func (s *Source) ReadAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// sweep reads a piece of one leaf as it was at the cut, and releases the writers that were waiting
+// sweep reads a piece of one chunk as it was at the cut, and releases the writers that were waiting
 // for it.
 func (s *Source) sweep(p []byte, off int64) error {
-	ref := leafRef{s.region, int(off / leafBytes)}
-	l := ref.leaf()
-	l.mu.Lock()
-	l.meet(s.cut)
-	l.mu.Unlock()
-	// The leaf is not locked here, so writes of the guest do not wait for the read. A unit that
+	ref := chunkRef{s.region, int(off / chunkBytes)}
+	ch := ref.chunk()
+	ch.mu.Lock()
+	ch.meet(s.cut)
+	ch.mu.Unlock()
+	// The chunk is not locked here, so writes of the guest do not wait for the read. A unit that
 	// changes meanwhile has a pre-image by then, which replaces what was read.
 	err := s.region.readFor(s.cut, p, off)
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
 	if s.cut.ended.Load() {
 		s.cut.mu.Lock()
 		defer s.cut.mu.Unlock()
 		return s.cut.err
 	}
-	if err != nil || !l.capturing {
+	if err != nil || !ch.capturing {
 		return err
 	}
 	unit := s.region.unit
-	begin := off - int64(ref.index)*leafBytes
+	begin := off - int64(ref.index)*chunkBytes
 	end := begin + int64(len(p))
-	s.overlay(l, p, begin)
+	s.overlay(ch, p, begin)
 	// Only whole units count as swept. The rest of a unit is still to be read, so it must not
 	// change.
 	first, last := int((begin+unit-1)/unit), int(end/unit)
-	l.saved.add(first, max(last-first, 0))
+	ch.saved.add(first, max(last-first, 0))
 	var open bitmap
 	for u := first; u < last; u++ {
-		if l.blocked.has(u) {
+		if ch.blocked.has(u) {
 			open.set(u)
 		}
 	}
-	if s.swept(ref, l) {
-		l.capturing = false
+	if s.swept(ref, ch) {
+		ch.capturing = false
 	}
 	if open.empty() {
 		return nil
 	}
 	for u, n := range open.runs() {
-		l.blocked.remove(u, n)
-		if err := s.cut.tracker.openUnits(ref, l, u, n); err != nil {
+		ch.blocked.remove(u, n)
+		if err := s.cut.tracker.openUnits(ref, ch, u, n); err != nil {
 			return err
 		}
 	}
-	if l.blocked.empty() {
+	if ch.blocked.empty() {
 		s.cut.waited(time.Since(s.cut.unblock(ref)))
 	}
 	return nil
 }
 
-// swept reports whether every unit of a leaf has been swept or saved, and all its pre-images have
+// swept reports whether every unit of a chunk has been swept or saved, and all its pre-images have
 // been read.
 //
-// Preconditions: the leaf is locked.
-func (s *Source) swept(ref leafRef, l *leaf) bool {
-	units := int(s.region.leafExtent(ref.index).Len / s.region.unit)
-	return l.saved.count() == units && l.images == noSlot
+// Preconditions: the chunk is locked.
+func (s *Source) swept(ref chunkRef, ch *chunk) bool {
+	units := int(s.region.chunkExtent(ref.index).Len / s.region.unit)
+	return ch.saved.count() == units && ch.images == noSlot
 }
 
-// overlay replaces the units in p that have a pre-image by that pre-image. p was read from the leaf
+// overlay replaces the units in p that have a pre-image by that pre-image. p was read from the chunk
 // at offset begin. overlay frees the pre-images that lie completely in p.
 //
-// Preconditions: the leaf is locked.
-func (s *Source) overlay(l *leaf, p []byte, begin int64) {
+// Preconditions: the chunk is locked.
+func (s *Source) overlay(ch *chunk, p []byte, begin int64) {
 	pool, unit := s.cut.pool, s.region.unit
 	end := begin + int64(len(p))
 	prev := int32(noSlot)
-	for i := l.images; i != noSlot; {
+	for i := ch.images; i != noSlot; {
 		slot, b := pool.at(i)
 		at := int64(slot.unit) * unit
 		from, to := max(at, begin), min(at+unit, end)
@@ -186,7 +186,7 @@ func (s *Source) overlay(l *leaf, p []byte, begin int64) {
 			continue
 		}
 		if prev == noSlot {
-			l.images = slot.next
+			ch.images = slot.next
 		} else {
 			pool.relink(prev, slot.next)
 		}

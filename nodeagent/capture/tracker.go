@@ -42,21 +42,21 @@ type Block struct {
 }
 
 // Tracker knows which memory of a guest was written since the last checkpoint, and takes cuts of
-// the memory: see Cut. It write-protects the guest's pages from outside the guest's process
+// the memory: see Snapshot. It write-protects the guest's pages from outside the guest's process
 // (package uffd). The first write to a page is then a fault, which the Tracker handles. If the
 // Tracker's own process dies, the kernel removes the protection and the guest keeps running.
 //
-//	Track ── Arm ── Rearm ── Cut ── (sweep) ── Keep ─┐
+//	Track ── Arm ── Rearm ── Fix ── (sweep) ── Keep ─┐
 //	          ▲       the guest is paused            │
 //	          └──────────────────────────────────────┘
 //
-// Only Cut.Keep makes the Tracker forget what was written. If a checkpoint fails, the next one just
+// Only Snapshot.Keep makes the Tracker forget what was written. If a checkpoint fails, the next one just
 // has to read more.
 //
-// Lock order (outermost first): Tracker.serving, then leaf.mu, then Tracker.mu, Cut.mu or pool.mu,
-// then Budget.mu. Only one leaf is locked at a time.
+// Lock order (outermost first): Tracker.serving, then chunk.mu, then Tracker.mu, Snapshot.mu or pool.mu,
+// then Budget.mu. Only one chunk is locked at a time.
 //
-// Concurrency: only one goroutine at a time may call Arm, Rearm, Cut, Disarm and Close. Faults are
+// Concurrency: only one goroutine at a time may call Arm, Rearm, Snapshot, Disarm and Close. Faults are
 // handled concurrently.
 type Tracker struct {
 	fd      *uffd.FD   // immutable
@@ -65,34 +65,34 @@ type Tracker struct {
 	served  chan error // gets the error of closing fd, and is closed, when no more faults are handled
 	closing sync.Once
 
-	cut   atomic.Pointer[Cut] // newest cut; nil before the first
-	cuts  atomic.Uint64       // number of cuts so far
-	armed atomic.Bool         // a cut is near, so that faults open only captureStep
+	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
+	cuts  atomic.Uint64            // number of cuts so far
+	armed atomic.Bool              // a cut is near, so that faults open only captureStep
 
 	// serving is held for reading while a fault is handled. A cut holds it for writing while it
 	// becomes the newest one.
 	serving sync.RWMutex
 
-	// Owned by the goroutine that calls Arm and Cut:
-	protected bool      // all memory has been protected once
-	base      uint64    // number of the newest cut that was kept, or 0
-	hidden    Hidden    // hidden memory of that cut
-	full      bool      // the next cut takes all memory
-	pool      *pool     // pre-images of the next cut; nil before Arm
-	spare     []leafRef // buffer for the next takeOpen
+	// Owned by the goroutine that calls Arm and Snapshot:
+	protected bool       // all memory has been protected once
+	base      uint64     // number of the newest cut that was kept, or 0
+	hidden    Hidden     // hidden memory of that cut
+	full      bool       // the next cut takes all memory
+	pool      *pool      // pre-images of the next cut; nil before Arm
+	spare     []chunkRef // buffer for the next takeOpen
 
 	mu   sync.Mutex
-	open []leafRef // leaves that may have open units; guarded by mu
-	err  error     // why tracking has ended; guarded by mu
+	open []chunkRef // chunks that may have open units; guarded by mu
+	err  error      // why tracking has ended; guarded by mu
 }
 
-// leafRef refers to a leaf of a region.
-type leafRef struct {
+// chunkRef refers to a chunk of a region.
+type chunkRef struct {
 	region *region
 	index  int
 }
 
-func (ref leafRef) leaf() *leaf { return &ref.region.leaves[ref.index] }
+func (ref chunkRef) chunk() *chunk { return &ref.region.chunks[ref.index] }
 
 // Track creates a Tracker for blocks of a process's memory, and starts to handle the process's
 // write faults. Memory is not protected before Arm.
@@ -129,12 +129,12 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 
 func (b *Budget) track(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, budget: b, regions: regions, served: make(chan error, 1)}
-	leaves := 0
+	chunks := 0
 	for _, r := range regions {
-		leaves += len(r.leaves)
+		chunks += len(r.chunks)
 	}
 	// Allocated here, so that neither faults nor cuts have to allocate.
-	t.open, t.spare = make([]leafRef, 0, leaves), make([]leafRef, 0, leaves)
+	t.open, t.spare = make([]chunkRef, 0, chunks), make([]chunkRef, 0, chunks)
 	go func() {
 		defer close(t.served)
 		if err := fd.Serve(t.serve); err != nil {
@@ -167,8 +167,8 @@ func locate(pid int, b Block) (*region, error) {
 }
 
 func regionOf(b Block, m uffd.Mapping) (*region, error) {
-	if unit := int64(m.PageBytes); unit > leafBytes || b.Size%unit != 0 {
-		return nil, fmt.Errorf("%w: its pages have %d bytes, but at most %d are supported", vmm.ErrUntrackable, unit, leafBytes)
+	if unit := int64(m.PageBytes); unit > chunkBytes || b.Size%unit != 0 {
+		return nil, fmt.Errorf("%w: its pages have %d bytes, but at most %d are supported", vmm.ErrUntrackable, unit, chunkBytes)
 	}
 	return newRegion(b, m), nil
 }
@@ -304,28 +304,28 @@ func (t *Tracker) Rearm(ctx context.Context) error {
 
 func (t *Tracker) openBytes() (n int64) {
 	t.mu.Lock()
-	refs := append([]leafRef(nil), t.open...)
+	refs := append([]chunkRef(nil), t.open...)
 	t.mu.Unlock()
 	for _, ref := range refs {
-		l := ref.leaf()
-		l.mu.Lock()
-		n += int64(l.open.count()) * ref.region.unit
-		l.mu.Unlock()
+		ch := ref.chunk()
+		ch.mu.Lock()
+		n += int64(ch.open.count()) * ref.region.unit
+		ch.mu.Unlock()
 	}
 	return n
 }
 
-// protectOpen protects the open units of all leaves.
+// protectOpen protects the open units of all chunks.
 func (t *Tracker) protectOpen(ctx context.Context) error {
 	for _, ref := range t.takeOpen() {
 		if ctx.Err() != nil {
-			t.list(ref) // keep this leaf and all following ones for the next call
+			t.list(ref) // keep this chunk and all following ones for the next call
 			continue
 		}
-		l := ref.leaf()
-		l.mu.Lock()
-		err := t.protectUnits(ref, l)
-		l.mu.Unlock()
+		ch := ref.chunk()
+		ch.mu.Lock()
+		err := t.protectUnits(ref, ch)
+		ch.mu.Unlock()
 		if err != nil {
 			t.fail(err) // it is not known any more which units are protected
 			return err
@@ -334,23 +334,23 @@ func (t *Tracker) protectOpen(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// protectUnits protects all open units of a leaf.
+// protectUnits protects all open units of a chunk.
 //
-// Preconditions: the leaf is locked and not in Tracker.open.
-func (t *Tracker) protectUnits(ref leafRef, l *leaf) error {
-	l.listed = false
-	for first, n := range l.open.runs() {
+// Preconditions: the chunk is locked and not in Tracker.open.
+func (t *Tracker) protectUnits(ref chunkRef, ch *chunk) error {
+	ch.listed = false
+	for first, n := range ch.open.runs() {
 		if err := t.fd.Protect(ref.region.units(ref.index, first, n)); err != nil {
 			return fmt.Errorf("protect memory %s: %w", ref.region.name, err)
 		}
 	}
-	l.open = bitmap{}
+	ch.open = bitmap{}
 	return nil
 }
 
-// takeOpen empties the list of leaves with open units and returns them. The slice is valid until
+// takeOpen empties the list of chunks with open units and returns them. The slice is valid until
 // the next call.
-func (t *Tracker) takeOpen() []leafRef {
+func (t *Tracker) takeOpen() []chunkRef {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	refs := t.open
@@ -358,8 +358,8 @@ func (t *Tracker) takeOpen() []leafRef {
 	return refs
 }
 
-// list adds a leaf to the list of leaves with open units.
-func (t *Tracker) list(ref leafRef) {
+// list adds a chunk to the list of chunks with open units.
+func (t *Tracker) list(ref chunkRef) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.open = append(t.open, ref)
@@ -408,29 +408,29 @@ func (t *Tracker) fault(addr uint64, begun time.Time) error {
 		off := int64(addr - r.addr)
 		t.serving.RLock()
 		defer t.serving.RUnlock()
-		return t.write(leafRef{r, int(off / leafBytes)}, int(off%leafBytes/r.unit), begun)
+		return t.write(chunkRef{r, int(off / chunkBytes)}, int(off%chunkBytes/r.unit), begun)
 	}
 	return fmt.Errorf("write fault at %#x, which is not guest memory", addr)
 }
 
 // write handles a write fault of a unit: it opens the unit, or blocks the writer until the sweep
 // reaches it.
-func (t *Tracker) write(ref leafRef, unit int, begun time.Time) error {
-	l := ref.leaf()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.open.has(unit) { // a fault nearby has opened it already
+func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
+	ch := ref.chunk()
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.open.has(unit) { // a fault nearby has opened it already
 		return t.unprotect(ref, unit, 1)
 	}
 	var first, n int
 	c := t.cut.Load()
 	switch {
-	case c != nil && l.meet(c):
+	case c != nil && ch.meet(c):
 		c.faults.Add(1)
 		var err error
-		first, n, err = c.saveAround(ref, l, unit)
+		first, n, err = c.saveAround(ref, ch, unit)
 		if errors.Is(err, ErrOverBudget) {
-			l.blocked.set(unit)
+			ch.blocked.set(unit)
 			c.block(ref, begun)
 			return nil
 		}
@@ -442,7 +442,7 @@ func (t *Tracker) write(ref leafRef, unit int, begun time.Time) error {
 	default:
 		first, n = ref.region.around(ref.index, unit, trackStep)
 	}
-	if err := t.openUnits(ref, l, first, n); err != nil {
+	if err := t.openUnits(ref, ch, first, n); err != nil {
 		return err
 	}
 	if c != nil && !c.ended.Load() {
@@ -451,20 +451,20 @@ func (t *Tracker) write(ref leafRef, unit int, begun time.Time) error {
 	return nil
 }
 
-// openUnits lets the guest write to units of a leaf.
+// openUnits lets the guest write to units of a chunk.
 //
-// Preconditions: the leaf is locked, and has met the newest cut.
-func (t *Tracker) openUnits(ref leafRef, l *leaf, first, n int) error {
-	l.open.add(first, n)
-	l.touched = t.cuts.Load() + 1
-	if !l.listed {
-		l.listed = true
+// Preconditions: the chunk is locked, and has met the newest cut.
+func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
+	ch.open.add(first, n)
+	ch.touched = t.cuts.Load() + 1
+	if !ch.listed {
+		ch.listed = true
 		t.list(ref)
 	}
 	return t.unprotect(ref, first, n)
 }
 
-func (t *Tracker) unprotect(ref leafRef, first, n int) error {
+func (t *Tracker) unprotect(ref chunkRef, first, n int) error {
 	if err := t.fd.Unprotect(ref.region.units(ref.index, first, n)); err != nil {
 		return fmt.Errorf("open memory %s: %w", ref.region.name, err)
 	}

@@ -67,7 +67,7 @@ var (
 	_ Volume  = (*Tracker)(nil)
 	_ Volume  = (*Copier)(nil)
 	_ Volume  = (*Disk)(nil)
-	_ Instant = (*Cut)(nil)
+	_ Instant = (*Snapshot)(nil)
 	_ Instant = (*copied)(nil)
 	_ Instant = (*diskInstant)(nil)
 	_ Instant = Nothing{}

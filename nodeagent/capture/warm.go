@@ -125,7 +125,7 @@ func (w *Warm) Close() error {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("free the place of a memory copy: %w", err)
+		return fmt.Errorf("free the buffer of a memory copy: %w", err)
 	}
 	return nil
 }

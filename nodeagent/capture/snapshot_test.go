@@ -33,7 +33,7 @@ func track(t testing.TB, w *writer, budget *Budget) *Tracker {
 }
 
 // takeCut takes a cut and returns it, together with the content of memory at that instant.
-func takeCut(t testing.TB, w *writer, tr *Tracker, full bool, patience time.Duration) (*Cut, []byte) {
+func takeCut(t testing.TB, w *writer, tr *Tracker, full bool, patience time.Duration) (*Snapshot, []byte) {
 	t.Helper()
 	if err := tr.Arm(t.Context(), full); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func takeCut(t testing.TB, w *writer, tr *Tracker, full bool, patience time.Dura
 		}
 	}
 	w.stop()
-	c, err := tr.Cut(patience, nil)
+	c, err := tr.Snapshot(patience, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,9 +54,9 @@ func takeCut(t testing.TB, w *writer, tr *Tracker, full bool, patience time.Dura
 }
 
 // sweep returns the memory at a cut. It starts with the memory at the cut's base and reads
-// everything that the cut takes, urgent leaves first, with several workers like the repository's
+// everything that the cut takes, urgent chunks first, with several workers like the repository's
 // writer.
-func sweep(t testing.TB, c *Cut, base []byte, pause func()) []byte {
+func sweep(t testing.TB, c *Snapshot, base []byte, pause func()) []byte {
 	t.Helper()
 	src, err := c.Source("ram0")
 	if err != nil {
@@ -66,13 +66,13 @@ func sweep(t testing.TB, c *Cut, base []byte, pause func()) []byte {
 	if !src.Full() {
 		copy(got, base)
 	}
-	var leaves []int64
+	var chunks []int64
 	for e := range src.Data().All() {
-		for off := e.Off; off < e.End(); off += leafBytes {
-			leaves = append(leaves, off)
+		for off := e.Off; off < e.End(); off += chunkBytes {
+			chunks = append(chunks, off)
 		}
 	}
-	rand.Shuffle(len(leaves), func(i, j int) { leaves[i], leaves[j] = leaves[j], leaves[i] })
+	rand.Shuffle(len(chunks), func(i, j int) { chunks[i], chunks[j] = chunks[j], chunks[i] })
 	var mu sync.Mutex
 	taken := map[int64]bool{}
 	next := func() (int64, bool) {
@@ -82,7 +82,7 @@ func sweep(t testing.TB, c *Cut, base []byte, pause func()) []byte {
 			taken[off] = true
 			return off, true
 		}
-		for _, off := range leaves {
+		for _, off := range chunks {
 			if !taken[off] {
 				taken[off] = true
 				return off, true
@@ -95,7 +95,7 @@ func sweep(t testing.TB, c *Cut, base []byte, pause func()) []byte {
 		wg.Go(func() {
 			for off, ok := next(); ok; off, ok = next() {
 				pause()
-				if _, err := src.ReadAt(got[off:min(off+leafBytes, src.Size())], off); err != nil {
+				if _, err := src.ReadAt(got[off:min(off+chunkBytes, src.Size())], off); err != nil {
 					t.Error(err)
 				}
 			}
@@ -114,9 +114,9 @@ func without(memory []byte, hidden extent.Set) []byte {
 	return memory
 }
 
-// TestCut_Hides takes several cuts of a paused guest and hides different ranges each time. A leaf
+// TestSnapshot_Hides takes several cuts of a paused guest and hides different ranges each time. A chunk
 // must be taken again if its hidden ranges have changed, although nobody has written to it.
-func TestCut_Hides(t *testing.T) {
+func TestSnapshot_Hides(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	w := startWriter(t, 16<<20)
 	w.awaitWrites(2000)
@@ -132,7 +132,7 @@ func TestCut_Hides(t *testing.T) {
 	for i, c := range []struct {
 		hidden extent.Set
 		keep   bool
-		taken  int64 // number of leaves
+		taken  int64 // number of chunks
 	}{
 		{first, true, 8},
 		{first, true, 0},
@@ -144,14 +144,14 @@ func TestCut_Hides(t *testing.T) {
 		if err := tr.Arm(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
-		cut, err := tr.Cut(longPatience, Hidden{"ram0": c.hidden})
+		cut, err := tr.Snapshot(longPatience, Hidden{"ram0": c.hidden})
 		if err != nil {
 			t.Fatal(err)
 		}
 		got := sweep(t, cut, base, func() {})
 		differ(t, got, without(memory, c.hidden))
-		if taken := cut.Stats().TakenBytes / leafBytes; taken != c.taken {
-			t.Errorf("cut %d took %d leaves, want %d", i, taken, c.taken)
+		if taken := cut.Stats().TakenBytes / chunkBytes; taken != c.taken {
+			t.Errorf("cut %d took %d chunks, want %d", i, taken, c.taken)
 		}
 		if err := cut.Close(); err != nil {
 			t.Fatal(err)
@@ -199,11 +199,11 @@ func TestHidden_IsNotRead(t *testing.T) {
 	r := &region{name: "ram0", file: memory, base: at, size: size}
 	for _, c := range []struct{ off, n int }{{0, size}, {5 * pageBytes, pageBytes}, {3*pageBytes + 7, 2 * pageBytes}, {7 * pageBytes, 9 * pageBytes}} {
 		got := bytes.Repeat([]byte{9}, c.n)
-		if err := r.readFor(&Cut{hidden: Hidden{"ram0": hidden}}, got, int64(c.off)); err != nil || !bytes.Equal(got, want[c.off:c.off+c.n]) {
+		if err := r.readFor(&Snapshot{hidden: Hidden{"ram0": hidden}}, got, int64(c.off)); err != nil || !bytes.Equal(got, want[c.off:c.off+c.n]) {
 			t.Errorf("read of %d bytes at %d: %v, or other content than expected", c.n, c.off, err)
 		}
 	}
-	if err := r.readFor(&Cut{}, make([]byte, size), 0); err == nil {
+	if err := r.readFor(&Snapshot{}, make([]byte, size), 0); err == nil {
 		t.Error("the memory can be read without hiding it, so the test proves nothing")
 	}
 
@@ -237,15 +237,15 @@ func differ(t testing.TB, got, want []byte) {
 	}
 }
 
-// TestCut_IsTheMemoryOfItsInstant compares every image, full or incremental, byte by byte with the
+// TestSnapshot_IsTheMemoryOfItsInstant compares every image, full or incremental, byte by byte with the
 // memory of the writer while it was paused.
-func TestCut_IsTheMemoryOfItsInstant(t *testing.T) {
+func TestSnapshot_IsTheMemoryOfItsInstant(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	rounds := 200
 	if testing.Short() {
 		rounds = 20
 	}
-	w := startWriter(t, 32<<20+3*pageBytes) // the last leaf is shorter than the others
+	w := startWriter(t, 32<<20+3*pageBytes) // the last chunk is shorter than the others
 	budget := NewBudget(64 << 20)
 	tr := track(t, w, budget)
 	var base []byte
@@ -280,9 +280,9 @@ func TestCut_IsTheMemoryOfItsInstant(t *testing.T) {
 	}
 }
 
-// TestCut_TakesOnlyWhatWasWritten checks that an incremental cut takes the leaves that were written
+// TestSnapshot_TakesOnlyWhatWasWritten checks that an incremental cut takes the chunks that were written
 // to since its base, and no others.
-func TestCut_TakesOnlyWhatWasWritten(t *testing.T) {
+func TestSnapshot_TakesOnlyWhatWasWritten(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	w := startWriter(t, 64<<20)
 	tr := track(t, w, NewBudget(64<<20))
@@ -298,7 +298,7 @@ func TestCut_TakesOnlyWhatWasWritten(t *testing.T) {
 	if err := tr.Arm(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
-	c2, err := tr.Cut(longPatience, nil)
+	c2, err := tr.Snapshot(longPatience, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,9 +320,9 @@ func TestCut_TakesOnlyWhatWasWritten(t *testing.T) {
 	}
 }
 
-// TestCut_WriterWaitsWhenTheBudgetIsUsedUp lets the writer change far more memory than the budget
+// TestSnapshot_WriterWaitsWhenTheBudgetIsUsedUp lets the writer change far more memory than the budget
 // has room for.
-func TestCut_WriterWaitsWhenTheBudgetIsUsedUp(t *testing.T) {
+func TestSnapshot_WriterWaitsWhenTheBudgetIsUsedUp(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	w := startWriter(t, 64<<20)
 	budget := NewBudget(slabBytes)
@@ -341,9 +341,9 @@ func TestCut_WriterWaitsWhenTheBudgetIsUsedUp(t *testing.T) {
 	w.awaitWrites(1000)
 }
 
-// TestCut_IsGivenUpForTheGuest never sweeps a cut. When the writer has waited for the cut's
+// TestSnapshot_IsGivenUpForTheGuest never sweeps a cut. When the writer has waited for the cut's
 // patience, it must be able to continue.
-func TestCut_IsGivenUpForTheGuest(t *testing.T) {
+func TestSnapshot_IsGivenUpForTheGuest(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	w := startWriter(t, 64<<20)
 	tr := track(t, w, NewBudget(0))
@@ -354,7 +354,7 @@ func TestCut_IsGivenUpForTheGuest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := src.ReadAt(make([]byte, leafBytes), 0); !errors.Is(err, ErrStalled) {
+	if _, err := src.ReadAt(make([]byte, chunkBytes), 0); !errors.Is(err, ErrStalled) {
 		t.Errorf("read of an abandoned cut: %v, want ErrStalled", err)
 	}
 	if err := c.Close(); err != nil {
@@ -379,7 +379,7 @@ func TestTracker_EndsWithItsGuest(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The file is still there, so the sweep may well succeed; it must not hang.
-	_, _ = src.ReadAt(make([]byte, leafBytes), 0)
+	_, _ = src.ReadAt(make([]byte, chunkBytes), 0)
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -422,7 +422,7 @@ func TestTracker_EndsIfMemoryCannotBeRead(t *testing.T) {
 				w.awaitWrites(100)
 				w.stop()
 			}
-			if _, err := tr.Cut(longPatience, nil); (err != nil) != written {
+			if _, err := tr.Snapshot(longPatience, nil); (err != nil) != written {
 				t.Errorf("cut: %v, want an error: %t", err, written)
 			}
 			w.cont()

@@ -16,7 +16,7 @@ import (
 // let the guest continue.
 var ErrStalled = errors.New("guest waited too long for storage")
 
-// Cut is a guest's memory as it was at one instant, which is read while the guest keeps running.
+// Snapshot is a guest's memory as it was at a cut, which is read while the guest keeps running.
 // The old content of each unit is taken exactly once. Usually the reader of a Source takes it; this
 // reading is called the sweep. If the guest writes to the unit first, a fault handler saves it as a
 // pre-image.
@@ -27,7 +27,7 @@ var ErrStalled = errors.New("guest waited too long for storage")
 // ErrStalled.
 //
 // Concurrency: safe for use by several goroutines, except Keep.
-type Cut struct {
+type Snapshot struct {
 	tracker  *Tracker
 	number   uint64        // number of the cut, counted from 1; immutable
 	base     uint64        // number of the cut that this one builds on, or 0; immutable
@@ -42,17 +42,17 @@ type Cut struct {
 	faults  atomic.Uint64 // number of write faults
 	longest atomic.Int64  // longest wait of a write, in nanoseconds
 	taken   atomic.Int64  // size of what the sweep has to read, in bytes
-	copied  int64         // bytes copied during the pause; immutable after Tracker.Cut
+	copied  int64         // bytes copied during the pause; immutable after Tracker.Snapshot
 
 	mu    sync.Mutex
 	err   error       // why the cut has ended; guarded by mu
-	waits []wait      // leaves with blocked writers, oldest first; guarded by mu
+	waits []wait      // chunks with blocked writers, oldest first; guarded by mu
 	stall *time.Timer // runs while waits is not empty; guarded by mu
 }
 
-// wait is a leaf with a blocked writer.
+// wait is a chunk with a blocked writer.
 type wait struct {
-	leafRef
+	chunkRef
 	since time.Time
 }
 
@@ -60,22 +60,22 @@ type wait struct {
 // ranges of whole pages.
 type Hidden map[string]extent.Set
 
-// Cut fixes the instant. The guest must be paused, and nothing may write to its memory until Cut
+// Snapshot fixes the instant. The guest must be paused, and nothing may write to its memory until Snapshot
 // returns. patience bounds how long a write of the guest may wait later. Hidden memory is not read
-// for this cut. The Cut owns hidden from now on.
+// for this cut. The Snapshot owns hidden from now on.
 //
 // The cost of a cut grows with what was written since Arm or Rearm, not with the size of memory.
 //
 // Preconditions: Arm has succeeded. On error there is no cut. Unless tracking has ended, the Tracker
 // still knows what was written.
-func (t *Tracker) Cut(patience time.Duration, hidden Hidden) (*Cut, error) {
+func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, error) {
 	if err := t.Err(); err != nil {
 		return nil, err
 	}
 	if t.pool == nil {
 		return nil, errors.New("cut of memory that was not armed")
 	}
-	c := &Cut{
+	c := &Snapshot{
 		tracker: t, number: t.cuts.Load() + 1, base: t.base, full: t.full,
 		patience: patience, pool: t.pool, hidden: hidden,
 	}
@@ -95,20 +95,20 @@ func (t *Tracker) Cut(patience time.Duration, hidden Hidden) (*Cut, error) {
 	return c, nil
 }
 
-// Fix implements Volume: see Cut.
+// Fix implements Volume: see Snapshot.
 func (t *Tracker) Fix(_ context.Context, patience time.Duration, hidden Hidden) (Instant, error) {
-	c, err := t.Cut(patience, hidden)
+	c, err := t.Snapshot(patience, hidden)
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// enter makes c the cut that fault handlers see, and returns the leaves that may have open units.
+// enter makes c the cut that fault handlers see, and returns the chunks that may have open units.
 // Each fault is handled either completely before or completely after that. The Tracker may have
 // read a fault before the guest was paused and handle it only now. Without the lock, it could open
 // a unit that the cut does not know of.
-func (t *Tracker) enter(c *Cut) []leafRef {
+func (t *Tracker) enter(c *Snapshot) []chunkRef {
 	t.serving.Lock()
 	defer t.serving.Unlock()
 	t.cuts.Store(c.number)
@@ -117,17 +117,17 @@ func (t *Tracker) enter(c *Cut) []leafRef {
 	return t.takeOpen()
 }
 
-// close secures the content of a leaf's open units. It copies them until the cut has copied
+// close secures the content of a chunk's open units. It copies them until the cut has copied
 // hotBytes, and write-protects the others.
-func (t *Tracker) close(c *Cut, ref leafRef) error {
-	l := ref.leaf()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.meet(c) // before touched is set to a value after the cut
-	hot := l.open
+func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
+	ch := ref.chunk()
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.meet(c) // before touched is set to a value after the cut
+	hot := ch.open
 	for first, n := range hot.runs() {
 		for ; n > 0 && c.copied < hotBytes; first, n = first+1, n-1 {
-			err := c.save(ref, l, first)
+			err := c.save(ref, ch, first)
 			if errors.Is(err, ErrOverBudget) {
 				break
 			}
@@ -140,11 +140,11 @@ func (t *Tracker) close(c *Cut, ref leafRef) error {
 			if err := t.fd.Protect(ref.region.units(ref.index, first, n)); err != nil {
 				return fmt.Errorf("protect memory %s: %w", ref.region.name, err)
 			}
-			l.open.remove(first, n)
+			ch.open.remove(first, n)
 		}
 	}
-	if l.listed = !l.open.empty(); l.listed {
-		l.touched = c.number + 1
+	if ch.listed = !ch.open.empty(); ch.listed {
+		ch.touched = c.number + 1
 		t.list(ref)
 	}
 	return nil
@@ -152,19 +152,19 @@ func (t *Tracker) close(c *Cut, ref leafRef) error {
 
 // save saves the pre-image of a unit. It returns ErrOverBudget if there is no memory for it.
 //
-// Preconditions: the leaf is locked, has met c, and nothing writes the unit.
-func (c *Cut) save(ref leafRef, l *leaf, unit int) error {
-	i, b, ok := c.pool.take(unit, l.images)
+// Preconditions: the chunk is locked, has met c, and nothing writes the unit.
+func (c *Snapshot) save(ref chunkRef, ch *chunk, unit int) error {
+	i, b, ok := c.pool.take(unit, ch.images)
 	if !ok {
 		return ErrOverBudget
 	}
 	unitBytes := ref.region.unit
-	if err := ref.region.readFor(c, b[:unitBytes], int64(ref.index)*leafBytes+int64(unit)*unitBytes); err != nil {
+	if err := ref.region.readFor(c, b[:unitBytes], int64(ref.index)*chunkBytes+int64(unit)*unitBytes); err != nil {
 		c.pool.put(i)
 		return err
 	}
-	l.images = i
-	l.saved.set(unit)
+	ch.images = i
+	ch.saved.set(unit)
 	return nil
 }
 
@@ -172,13 +172,13 @@ func (c *Cut) save(ref leafRef, l *leaf, unit int) error {
 // run of saved units that contains the unit, or the error of saving the unit itself.
 //
 // Preconditions: those of save, for all units that are not saved yet.
-func (c *Cut) saveAround(ref leafRef, l *leaf, unit int) (first, n int, err error) {
-	if !l.saved.has(unit) {
-		if err := c.save(ref, l, unit); err != nil {
+func (c *Snapshot) saveAround(ref chunkRef, ch *chunk, unit int) (first, n int, err error) {
+	if !ch.saved.has(unit) {
+		if err := c.save(ref, ch, unit); err != nil {
 			return 0, 0, err
 		}
 	}
-	saved := func(u int) bool { return l.saved.has(u) || c.save(ref, l, u) == nil }
+	saved := func(u int) bool { return ch.saved.has(u) || c.save(ref, ch, u) == nil }
 	begin, count := ref.region.around(ref.index, unit, captureStep)
 	// The guest may be writing to open units, but these have been saved before.
 	first, end := unit, unit+1
@@ -191,13 +191,13 @@ func (c *Cut) saveAround(ref leafRef, l *leaf, unit int) (first, n int, err erro
 	return first, end - first, nil
 }
 
-// block records that a writer waits for a leaf.
+// block records that a writer waits for a chunk.
 //
-// Preconditions: the leaf is locked.
-func (c *Cut) block(ref leafRef, since time.Time) {
+// Preconditions: the chunk is locked.
+func (c *Snapshot) block(ref chunkRef, since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if slices.ContainsFunc(c.waits, func(w wait) bool { return w.leafRef == ref }) {
+	if slices.ContainsFunc(c.waits, func(w wait) bool { return w.chunkRef == ref }) {
 		return
 	}
 	c.waits = append(c.waits, wait{ref, since})
@@ -206,14 +206,14 @@ func (c *Cut) block(ref leafRef, since time.Time) {
 	}
 }
 
-// unblock removes a leaf from the leaves with blocked writers, and returns since when they have
+// unblock removes a chunk from the chunks with blocked writers, and returns since when they have
 // waited.
 //
-// Preconditions: the leaf is locked.
-func (c *Cut) unblock(ref leafRef) (since time.Time) {
+// Preconditions: the chunk is locked.
+func (c *Snapshot) unblock(ref chunkRef) (since time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := slices.IndexFunc(c.waits, func(w wait) bool { return w.leafRef == ref })
+	i := slices.IndexFunc(c.waits, func(w wait) bool { return w.chunkRef == ref })
 	if i < 0 {
 		return time.Now()
 	}
@@ -223,14 +223,14 @@ func (c *Cut) unblock(ref leafRef) (since time.Time) {
 }
 
 // Urgent reports whether a write of the guest is waiting for the sweep.
-func (c *Cut) Urgent() bool {
+func (c *Snapshot) Urgent() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.waits) > 0
 }
 
 // checkPatience abandons the cut if a write has waited too long.
-func (c *Cut) checkPatience() {
+func (c *Snapshot) checkPatience() {
 	c.mu.Lock()
 	c.stall = nil
 	var left time.Duration
@@ -247,7 +247,7 @@ func (c *Cut) checkPatience() {
 }
 
 // waited records how long a write has waited.
-func (c *Cut) waited(d time.Duration) {
+func (c *Snapshot) waited(d time.Duration) {
 	for {
 		longest := c.longest.Load()
 		if int64(d) <= longest || c.longest.CompareAndSwap(longest, int64(d)) {
@@ -258,7 +258,7 @@ func (c *Cut) waited(d time.Duration) {
 
 // end ends the cut: it releases blocked writers, and readers get err from now on. It returns when
 // all that is done. Only the first call has an effect.
-func (c *Cut) end(err error) {
+func (c *Snapshot) end(err error) {
 	var failed []error
 	t := c.tracker
 	c.ending.Do(func() {
@@ -267,13 +267,13 @@ func (c *Cut) end(err error) {
 		c.mu.Unlock()
 		c.ended.Store(true)
 		for _, r := range t.regions {
-			for i := range r.leaves {
-				if err := t.letGo(c, leafRef{r, i}); err != nil {
+			for i := range r.chunks {
+				if err := t.letGo(c, chunkRef{r, i}); err != nil {
 					failed = append(failed, err)
 				}
 			}
 		}
-		// The pool is not used any more, because everybody who locks a leaf checks ended.
+		// The pool is not used any more, because everybody who locks a chunk checks ended.
 		failed = append(failed, c.pool.close())
 	})
 	if err := errors.Join(failed...); err != nil {
@@ -281,23 +281,23 @@ func (c *Cut) end(err error) {
 	}
 }
 
-// letGo releases the blocked writers of a leaf after the cut has ended.
-func (t *Tracker) letGo(c *Cut, ref leafRef) error {
-	l := ref.leaf()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.seen != c.number {
+// letGo releases the blocked writers of a chunk after the cut has ended.
+func (t *Tracker) letGo(c *Snapshot, ref chunkRef) error {
+	ch := ref.chunk()
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	if ch.seen != c.number {
 		return nil
 	}
-	l.images = noSlot
-	if l.blocked.empty() {
+	ch.images = noSlot
+	if ch.blocked.empty() {
 		return nil
 	}
-	blocked := l.blocked
-	l.blocked = bitmap{}
+	blocked := ch.blocked
+	ch.blocked = bitmap{}
 	c.waited(time.Since(c.unblock(ref)))
 	for first, n := range blocked.runs() {
-		if err := t.openUnits(ref, l, first, n); err != nil {
+		if err := t.openUnits(ref, ch, first, n); err != nil {
 			return err
 		}
 	}
@@ -305,7 +305,7 @@ func (t *Tracker) letGo(c *Cut, ref leafRef) error {
 }
 
 // Whole implements Instant. It returns nil if everything that was read belongs to the cut.
-func (c *Cut) Whole(context.Context) error {
+func (c *Snapshot) Whole(context.Context) error {
 	if c.ended.Load() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -315,7 +315,7 @@ func (c *Cut) Whole(context.Context) error {
 }
 
 // Close ends the cut and frees its memory. Reading a Source then fails.
-func (c *Cut) Close() error {
+func (c *Snapshot) Close() error {
 	c.end(errors.New("the cut is closed"))
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -329,35 +329,35 @@ func (c *Cut) Close() error {
 // Keep implements Instant. From now on, the Tracker only counts what was written after this cut.
 //
 // Concurrency: as for Tracker.Arm.
-func (c *Cut) Keep() { c.tracker.base, c.tracker.hidden = c.number, c.hidden }
+func (c *Snapshot) Keep() { c.tracker.base, c.tracker.hidden = c.number, c.hidden }
 
 // Stats says what a cut has cost.
 type Stats struct {
 	WriteFaults uint64        // number of writes to units that were neither swept nor saved
 	LongestWait time.Duration // longest time that a write of the guest has waited
 	CopiedBytes int64         // memory copied during the pause
-	TakenBytes  int64         // memory that had to be read, in whole leaves
+	TakenBytes  int64         // memory that had to be read, in whole chunks
 	PeakBytes   int64         // largest size of all pre-images together
 }
 
 // Stats returns what the cut has cost so far.
-func (c *Cut) Stats() Stats {
+func (c *Snapshot) Stats() Stats {
 	return Stats{
 		WriteFaults: c.faults.Load(), LongestWait: time.Duration(c.longest.Load()),
 		CopiedBytes: c.copied, TakenBytes: c.taken.Load(), PeakBytes: c.pool.peakBytes(),
 	}
 }
 
-// extents returns the extents of the leaves of r for which f returns true.
-func (c *Cut) extents(r *region, f func(*leaf) bool) (set extent.Set) {
-	for i := range r.leaves {
-		l := &r.leaves[i]
-		l.mu.Lock()
-		l.meet(c)
-		in := f(l)
-		l.mu.Unlock()
+// extents returns the extents of the chunks of r for which f returns true.
+func (c *Snapshot) extents(r *region, f func(*chunk) bool) (set extent.Set) {
+	for i := range r.chunks {
+		ch := &r.chunks[i]
+		ch.mu.Lock()
+		ch.meet(c)
+		in := f(ch)
+		ch.mu.Unlock()
 		if in {
-			set.Add(r.leafExtent(i))
+			set.Add(r.chunkExtent(i))
 		}
 	}
 	return set
