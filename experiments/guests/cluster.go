@@ -24,8 +24,9 @@ import (
 // Console holds the kernel's parameters. With quiet, kernel messages do not interrupt the
 // guests' lines. With panic=-1 and reboot=t, a guest resets at once after a panic, which ends
 // QEMU if it runs with -no-reboot. no_timer_check turns off a check that can fail when an
-// emulated processor has to wait for one of the host.
-const Console = "console=ttyS0 quiet panic=-1 reboot=t no_timer_check"
+// emulated processor has to wait for one of the host. cryptomgr.notests skips self-tests that take a
+// tenth of the time to boot.
+const Console = "console=ttyS0 quiet panic=-1 reboot=t no_timer_check cryptomgr.notests"
 
 // ImageFiles returns the paths of the guests' kernel and RAM disk. dir is the directory in which
 // "make guests" has put them.
