@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fermata/protocol/mustrun"
 )
 
 // unit returns the settings of a sample unit file by SECTION.KEY. If a key occurs twice, the
@@ -67,10 +69,7 @@ func TestUnits_AreUnderstood(t *testing.T) {
 		if r := fermata(t, nil, strings.Fields(args)...); !strings.Contains(r.stderr, absent+"/"+name+".yaml") {
 			t.Errorf("%s: ExecStart=%s: %s", path, start, r.stderr)
 		}
-		analyze, err := exec.LookPath("systemd-analyze")
-		if err != nil {
-			t.Skip("systemd-analyze is not installed")
-		}
+		mustrun.Need(t, mustrun.Tools)
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -80,7 +79,7 @@ func TestUnits_AreUnderstood(t *testing.T) {
 			t.Fatal(err)
 		}
 		// systemd-analyze succeeds even if it prints warnings about unknown settings.
-		if out, err := exec.Command(analyze, "verify", "--man=no", copied).CombinedOutput(); err != nil || len(out) > 0 {
+		if out, err := exec.Command("systemd-analyze", "verify", "--man=no", copied).CombinedOutput(); err != nil || len(out) > 0 {
 			t.Errorf("%s: %v: %s", path, err, out)
 		}
 	}

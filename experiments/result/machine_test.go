@@ -44,9 +44,7 @@ func TestHere(t *testing.T) {
 }
 
 func TestCommit(t *testing.T) {
-	if _, err := exec.LookPath("git"); err != nil {
-		t.Skip("git is not installed")
-	}
+	mustrun.Need(t, mustrun.Tools)
 	dir := t.TempDir()
 	if got, err := Commit(t.Context(), dir); err != nil || got != UnknownCommit {
 		t.Fatalf("outside a repository: %q, %v", got, err)

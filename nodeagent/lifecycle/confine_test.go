@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"fermata/protocol/mustrun"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -38,14 +40,15 @@ func TestCgroupsFor(t *testing.T) {
 	if _, err := cgroupsFor(filepath.Join(t.TempDir(), "x")); err == nil || !strings.Contains(err.Error(), "not on a cgroup2 file system") {
 		t.Errorf("a directory on another file system: %v, want it refused", err)
 	}
+	mustrun.Need(t, mustrun.Cgroup)
 	_, own, err := ownCgroup()
-	if err != nil || unix.Access(own, unix.W_OK) != nil {
-		t.Skipf("cannot create a cgroup here (%v)", err)
+	if err != nil {
+		t.Fatal(err)
 	}
 	// The next steps need a cgroup that could have been delegated.
 	dir := filepath.Join(own, fmt.Sprintf("fermata-test-%d", os.Getpid()))
 	if err := os.Mkdir(dir, 0o755); err != nil {
-		t.Skipf("cannot create a cgroup here: %v", err)
+		t.Fatal(err)
 	}
 	defer os.Remove(dir)
 	if delegated(dir) {

@@ -36,13 +36,15 @@ const (
 	Gluster    Tier = "gluster"     // root, and glusterd and mount.glusterfs in PATH
 	Etcd       Tier = "etcd"        // etcd in PATH
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
+	Cgroup     Tier = "cgroup"      // a writable cgroup2 file system, see CgroupDir
+	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
 )
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Gluster, Etcd, Libvirt, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Gluster, Etcd, Libvirt, Cgroup, Tools, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

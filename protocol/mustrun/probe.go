@@ -40,6 +40,11 @@ func probe(tier Tier) error {
 		return err
 	case Libvirt:
 		return inPath("libvirtd", "virsh")
+	case Tools:
+		return inPath("as", "git", "protoc", "systemd-analyze")
+	case Cgroup:
+		_, err := CgroupDir()
+		return err
 	case Gluster:
 		return errors.Join(probeNetNS(), probeFUSE(), inPath("glusterd", "gluster", "mount.glusterfs"))
 	case Etcd:
@@ -85,6 +90,17 @@ func offered() []Tier {
 	_, err = os.Stat(hugePages)
 	huge := !errors.Is(err, os.ErrNotExist)
 	return slices.DeleteFunc(Tiers(), func(t Tier) bool { return t == KVM && !kvm || t == HugePages && !huge })
+}
+
+// CgroupDir returns the top of the cgroup2 file system, or an error if cgroups cannot be created there.
+func CgroupDir() (string, error) {
+	for _, dir := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} { // without and with cgroup v1
+		var fs unix.Statfs_t
+		if unix.Statfs(dir, &fs) == nil && fs.Type == unix.CGROUP2_SUPER_MAGIC && unix.Access(dir, unix.W_OK) == nil {
+			return dir, nil
+		}
+	}
+	return "", errors.New("no writable cgroup2 file system")
 }
 
 func inPath(names ...string) error {

@@ -1,7 +1,6 @@
 package qemu_test
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,21 +31,13 @@ func confined(t *testing.T) qemu.Confinement {
 // cgroup returns the path for a new cgroup, or skips the test if cgroups cannot be created.
 func cgroup(t *testing.T) string {
 	t.Helper()
-	mounts, err := os.Open("/proc/self/mountinfo")
+	mustrun.Need(t, mustrun.Cgroup)
+	top, err := mustrun.CgroupDir()
 	must(t, err)
-	defer mounts.Close()
-	for lines := bufio.NewScanner(mounts); lines.Scan(); {
-		if before, after, ok := strings.Cut(lines.Text(), " - "); ok && strings.HasPrefix(after, "cgroup2 ") {
-			dir := filepath.Join(strings.Fields(before)[4], fmt.Sprintf("fermata-test-%d", os.Getpid()))
-			if err := os.Mkdir(dir, 0o755); err != nil {
-				t.Skipf("cannot create a cgroup: %v", err)
-			}
-			t.Cleanup(func() { must(t, os.Remove(dir)) })
-			return filepath.Join(dir, "guest")
-		}
-	}
-	t.Skip("no cgroup2 file system")
-	return ""
+	dir := filepath.Join(top, fmt.Sprintf("fermata-test-%d", os.Getpid()))
+	must(t, os.Mkdir(dir, 0o755))
+	t.Cleanup(func() { must(t, os.Remove(dir)) })
+	return filepath.Join(dir, "guest")
 }
 
 // TestLaunch_Confined checks that everything works with a confined QEMU: it can read its

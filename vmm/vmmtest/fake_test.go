@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fermata/imageio/extent"
+	"fermata/protocol/mustrun"
 )
 
 func TestContract_Fake(t *testing.T) { Run(t, fakeRig(t)) }
@@ -86,11 +87,7 @@ func fakeUnderTest(f *Fake) Guest {
 
 // TestProgram_BytesMatchSource checks that the committed binary matches its source.
 func TestProgram_BytesMatchSource(t *testing.T) {
-	for _, tool := range []string{"as", "ld"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("GNU binutils are needed: %v", err)
-		}
-	}
+	mustrun.Need(t, mustrun.Tools)
 	dir := t.TempDir()
 	object, image := filepath.Join(dir, "guest.o"), filepath.Join(dir, "guest.bin")
 	for _, args := range [][]string{

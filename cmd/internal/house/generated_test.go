@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"fermata/protocol/mustrun"
 )
 
 // TestGenerated_IsFresh generates the code of protocol/api again and compares it with the tree.
 func TestGenerated_IsFresh(t *testing.T) {
-	if _, err := exec.LookPath("protoc"); err != nil {
-		t.Skip("protoc is not installed")
-	}
+	mustrun.Need(t, mustrun.Tools)
 	tools, out := t.TempDir(), t.TempDir()
 	run(t, "go", "build", "-o", tools+string(filepath.Separator),
 		"google.golang.org/protobuf/cmd/protoc-gen-go", "google.golang.org/grpc/cmd/protoc-gen-go-grpc")
