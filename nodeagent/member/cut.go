@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/wire"
@@ -35,43 +37,29 @@ func (s *session) gateAndDrain(ctx context.Context) error {
 // consumes its frames within a scheduling delay.
 const turnDrain = 50 * time.Millisecond
 
-// turns limits how many guests are cut at a time to its capacity.
-type turns chan struct{}
-
-func (t turns) take(ctx context.Context) error {
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (t turns) leave() { <-t }
-
 // cutGuests performs a coloured cut: it pauses, saves and resumes each guest independently.
 func (s *session) cutGuests(ctx context.Context) error {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeCut); err != nil {
 		return err
 	}
-	t := make(turns, s.node.AtOnce)
-	return s.each(ctx, "cut", func(ctx context.Context, g *guestCut) error { return s.cutGuest(ctx, g, t) })
+	turns := semaphore.NewWeighted(int64(s.node.AtOnce))
+	return s.each(ctx, "cut", func(ctx context.Context, g *guestCut) error { return s.cutGuest(ctx, g, turns) })
 }
 
 // cutGuest waits for a turn, then closes the guest's ingress, drains, pauses, saves and resumes it.
 // The ingress stays open until the guest has a turn, so that the guest is only silent during its
 // own cut. On error the guest may still be paused; the caller must resume it.
-func (s *session) cutGuest(ctx context.Context, g *guestCut, t turns) error {
+func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.Weighted) error {
 	if err := s.askDisks(ctx, g); err != nil { // before the turn, so that a hanging disk delays no other guest
 		return err
 	}
-	if err := t.take(ctx); err != nil {
-		return err
+	if turns.Acquire(ctx, 1) != nil {
+		return context.Cause(ctx)
 	}
 	hasTurn := true
 	defer func() {
 		if hasTurn {
-			t.leave()
+			turns.Release(1)
 		}
 	}()
 	ctx, cancel := context.WithTimeoutCause(ctx, s.budget, fault.New(fault.Deadline, "pause budget of %s is used up", s.budget))
@@ -85,11 +73,12 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, t turns) error {
 	undrained, err := s.drainWithin(ctx, g, min(turnDrain, s.drainBudget()))
 	slow := err == nil && undrained > 0 || errors.Is(err, fabric.ErrNotDrained)
 	if slow && turnDrain < s.drainBudget() {
-		t.leave() // others are cut while this guest drains
+		turns.Release(1) // others are cut while this guest drains
 		hasTurn = false
 		if undrained, err = s.drainWithin(ctx, g, s.drainBudget()-turnDrain); err == nil {
-			err = t.take(ctx)
-			hasTurn = err == nil
+			if hasTurn = turns.Acquire(ctx, 1) == nil; !hasTurn {
+				err = context.Cause(ctx)
+			}
 		}
 	}
 	if err := s.drained(ctx, g, undrained, err); err != nil {
