@@ -38,9 +38,18 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 	return nil
 }
 
-// sendMarkers sends the other members a marker, which means that no frame from before the cut
-// follows.
-func (s *session) sendMarkers(ctx context.Context) error {
+// sendMarkers sends the markers of a barrier cut, whose guests are not saved yet.
+func (s stoppedSession) sendMarkers(ctx context.Context) (markedSession, error) {
+	return markedSession(s), s.mark(ctx)
+}
+
+// sendMarkers sends the markers of a coloured cut, whose guests are saved already.
+func (s cutSession) sendMarkers(ctx context.Context) (savedSession, error) {
+	return savedSession(s), s.mark(ctx)
+}
+
+// mark sends the other members a marker, which means that no frame from before the cut follows.
+func (s *session) mark(ctx context.Context) error {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeMark); err != nil {
 		return err
 	}
@@ -52,21 +61,21 @@ func (s *session) sendMarkers(ctx context.Context) error {
 
 // recordChannels records the frames that were sent before the cut but not received before it. In a
 // barrier cut, this is the last step before the guests are resumed.
-func (s *session) recordChannels(ctx context.Context) error {
+func (s savedSession) recordChannels(ctx context.Context) (next recordedSession, err error) {
 	if err := failpoint.Inject(ctx, failpoint.AgentAfterCloseChannels); err != nil {
-		return err
+		return next, err
 	}
 	for _, g := range s.guests {
 		if g.phase != stopped {
 			continue
 		}
 		if err := s.stood(g); err != nil {
-			return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, err)
 		}
 	}
 	state, err := s.node.Wire.Plane.ChannelState(ctx, s.cluster.Name, s.epoch)
 	if err != nil {
-		return wire.Fault(err)
+		return next, wire.Fault(err)
 	}
 	for _, g := range s.guests {
 		for _, n := range g.NICs {
@@ -82,5 +91,5 @@ func (s *session) recordChannels(ctx context.Context) error {
 			g.report.FramesRecorded += uint64(len(frames))
 		}
 	}
-	return failpoint.Inject(ctx, failpoint.AgentAfterRecordChannels)
+	return recordedSession(s), failpoint.Inject(ctx, failpoint.AgentAfterRecordChannels)
 }

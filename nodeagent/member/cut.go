@@ -17,20 +17,30 @@ import (
 
 // gateAndDrain begins a barrier cut. It closes the ingress of all guests, then waits until each has
 // consumed the frames that were in flight to it.
-func (s *session) gateAndDrain(ctx context.Context) error {
+func (s preparedSession) gateAndDrain(ctx context.Context) (next drainedSession, err error) {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeCut); err != nil {
-		return err
+		return next, err
 	}
 	if err := s.each(ctx, "flush disks", s.askDisks); err != nil {
-		return err
+		return next, err
 	}
 	if err := s.each(ctx, "gate", s.gate); err != nil {
-		return err
+		return next, err
 	}
 	if err := s.each(ctx, "drain", s.drain); err != nil {
-		return err
+		return next, err
 	}
-	return s.each(ctx, "protect", s.rearm)
+	return drainedSession(s), s.each(ctx, "protect", s.rearm)
+}
+
+// stopGuests pauses all guests in a barrier cut.
+func (s drainedSession) stopGuests(ctx context.Context) (stoppedSession, error) {
+	return stoppedSession(s), s.each(ctx, "stop", s.stop)
+}
+
+// saveState saves all guests in a barrier cut, while the markers are in flight.
+func (s markedSession) saveState(ctx context.Context) (savedSession, error) {
+	return savedSession(s), s.each(ctx, "save", s.save)
 }
 
 // turnDrain is how long a guest may drain while it holds a turn. A guest that works normally
@@ -38,12 +48,12 @@ func (s *session) gateAndDrain(ctx context.Context) error {
 const turnDrain = 50 * time.Millisecond
 
 // cutGuests performs a coloured cut: it pauses, saves and resumes each guest independently.
-func (s *session) cutGuests(ctx context.Context) error {
+func (s preparedSession) cutGuests(ctx context.Context) (next cutSession, err error) {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeCut); err != nil {
-		return err
+		return next, err
 	}
 	turns := semaphore.NewWeighted(int64(s.node.AtOnce))
-	return s.each(ctx, "cut", func(ctx context.Context, g *guestCut) error { return s.cutGuest(ctx, g, turns) })
+	return cutSession(s), s.each(ctx, "cut", func(ctx context.Context, g *guestCut) error { return s.cutGuest(ctx, g, turns) })
 }
 
 // cutGuest waits for a turn, then closes the guest's ingress, drains, pauses, saves and resumes it.

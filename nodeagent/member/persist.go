@@ -22,7 +22,7 @@ import (
 // persist stores what the cut has saved, and returns the node's image once it is durable. The
 // guests run meanwhile. persist reports to progress how many of all bytes it has processed,
 // possibly from several goroutines at once.
-func (s *session) persist(ctx context.Context, progress func(done, total uint64)) (*api.NodeImage, error) {
+func (s resumedSession) persist(ctx context.Context, progress func(done, total uint64)) (*api.NodeImage, error) {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforePersist); err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (s *session) persist(ctx context.Context, progress func(done, total uint64)
 }
 
 // storeVolumes stores the volumes of a guest that are captured in one mode.
-func (s *session) storeVolumes(ctx context.Context, g *guestCut, mode round.Mode, meter *storage.Meter) error {
+func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, mode round.Mode, meter *storage.Meter) error {
 	for _, v := range g.volumes {
 		if v.mode != mode {
 			continue
@@ -79,7 +79,7 @@ func (s *session) storeVolumes(ctx context.Context, g *guestCut, mode round.Mode
 	return nil
 }
 
-func (s *session) persistGuest(ctx context.Context, g *guestCut, meter *storage.Meter) (*api.GuestImage, error) {
+func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *storage.Meter) (*api.GuestImage, error) {
 	description, err := g.Machine.Describe(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("describe machine: %w", err)
@@ -124,7 +124,7 @@ func (s *session) persistGuest(ctx context.Context, g *guestCut, meter *storage.
 	return gi, nil
 }
 
-func (s *session) putBytes(ctx context.Context, kind, name string, b []byte) (*api.ImageObject, error) {
+func (s resumedSession) putBytes(ctx context.Context, kind, name string, b []byte) (*api.ImageObject, error) {
 	ref, err := s.writer.PutBytes(ctx, b)
 	if err != nil {
 		return nil, fmt.Errorf("store %s %s: %w", kind, name, err)
@@ -133,7 +133,7 @@ func (s *session) putBytes(ctx context.Context, kind, name string, b []byte) (*a
 }
 
 // putFile stores a boot file, so that a restart does not need the original.
-func (s *session) putFile(ctx context.Context, kind, name, path string) (*api.ImageObject, error) {
+func (s resumedSession) putFile(ctx context.Context, kind, name, path string) (*api.ImageObject, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", name, err)
@@ -163,7 +163,7 @@ func (s *session) urgent() bool {
 func (s *session) paced(work func() error) error { return s.node.Pacer.Do(s.urgent, work) }
 
 // rawBytes returns how many bytes persist will process.
-func (s *session) rawBytes() uint64 {
+func (s resumedSession) rawBytes() uint64 {
 	var n uint64
 	for _, g := range s.guests {
 		for _, v := range g.volumes {

@@ -5,9 +5,38 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
+	"fermata/nodeagent/guest"
+	"fermata/protocol/failpoint"
+	"fermata/protocol/wait"
 	"fermata/vmm"
 )
+
+// ungateRetry is the time between two attempts to open the ingress of guests if the data plane does
+// not answer. The guests are running again by then.
+const ungateRetry = time.Second
+
+// resumeGuests ends a cut that has succeeded.
+func (s recordedSession) resumeGuests(ctx context.Context) (resumedSession, error) {
+	return resumedSession(s), s.tryResume(ctx)
+}
+
+// tryResume makes one attempt to resume the guests. The state machine repeats it after an error.
+func (s *session) tryResume(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, guest.ResumeBudget)
+	defer cancel()
+	if err := failpoint.Inject(ctx, failpoint.AgentBeforeResume); err != nil {
+		return err
+	}
+	if err := s.resume(ctx); err != nil {
+		if !s.standing() {
+			_ = wait.For(ctx, ungateRetry)
+		}
+		return err
+	}
+	return failpoint.Inject(ctx, failpoint.AgentAfterResume)
+}
 
 // resume resumes all guests that this round has paused and opens the ingress of all guests. If one
 // fails, it still tries the others. It may be called at any point of the round, and repeatedly.

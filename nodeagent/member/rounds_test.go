@@ -20,7 +20,7 @@ func TestRecordChannels_RefusesAGuestThatTheWatchdogMayHaveResumed(t *testing.T)
 		Guest: &guest.Guest{Spec: &api.GuestSpec{Name: "g1"}},
 		phase: stopped, times: timeline{marks: [24]mark{{stepStop, time.Now().Add(-2 * time.Second)}}, count: 1},
 	}}}
-	if err := s.recordChannels(t.Context()); fault.ClassOf(err) != fault.Deadline {
+	if _, err := (savedSession{s}).recordChannels(t.Context()); fault.ClassOf(err) != fault.Deadline {
 		t.Errorf("error = %v, want class deadline", err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 )
 
 // session is the state of one round on this node, including everything that it has saved so far.
+// The steps that advance the round are methods of its phases; see phase.
 //
 // Concurrency: only one step runs at a time. In a step, each guest has its own goroutine, which
 // only accesses its own guestCut.
@@ -40,7 +41,7 @@ type guestCut struct {
 	report  *api.GuestReport
 	dropped uint64 // frames that its NICs on bridges had dropped before the round
 
-	phase phase
+	phase guestPhase
 	times timeline
 
 	volumes []*volume // memory first
@@ -54,16 +55,16 @@ type guestCut struct {
 	registered extent.Set
 }
 
-// phase says how the session currently affects a guest.
+// guestPhase says how the session currently affects a guest.
 //
 //	runs ── gate ──▶ gated ── stop ──▶ stopped ── continue ──▶ gated ── ungate ──▶ runs
 //	  └──────────── stop, without NICs ───▲
-type phase int
+type guestPhase int
 
 const (
-	runs    phase = iota // the guest runs and receives frames
-	gated                // the guest runs, but its ingress is closed
-	stopped              // the guest may be paused, and the watchdog watches it
+	runs    guestPhase = iota // the guest runs and receives frames
+	gated                     // the guest runs, but its ingress is closed
+	stopped                   // the guest may be paused, and the watchdog watches it
 )
 
 type recordedFrames struct {

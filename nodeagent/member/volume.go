@@ -280,7 +280,7 @@ func (s *session) rearm(ctx context.Context, g *guestCut) error {
 }
 
 // open makes the content of a guest's volumes at the cut readable.
-func (s *session) open(ctx context.Context, g *guestCut) (err error) {
+func (s resumedSession) open(ctx context.Context, g *guestCut) (err error) {
 	for _, v := range g.volumes {
 		if v.pieces, err = v.instant.Open(ctx); err != nil {
 			return captureFault(err)
@@ -290,7 +290,7 @@ func (s *session) open(ctx context.Context, g *guestCut) (err error) {
 }
 
 // storeVolume stores a volume as it was at the cut in the repository, then frees its memory.
-func (s *session) storeVolume(ctx context.Context, g *guestCut, v *volume, meter *storage.Meter) error {
+func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume, meter *storage.Meter) error {
 	if v.mode == round.ModeLive {
 		// PutImage waits for reads that have begun, and a disk may hang. This ends them.
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()

@@ -12,18 +12,9 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/wire"
-	"fermata/protocol/api"
-	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
-	"fermata/protocol/wait"
-	"fermata/vmm"
 )
-
-// ungateRetry is the time between two attempts to open the ingress of guests if the data plane does
-// not answer. The guests are running again by then.
-const ungateRetry = time.Second
 
 // worker carries out the actions of a cluster's state machine, one after the other.
 //
@@ -33,6 +24,7 @@ type worker struct {
 
 	// Only the goroutine of run accesses these:
 	session *session                // state of the present round; nil if there is none
+	phase   phase                   // phase of session; nil if the round cannot advance
 	tracked map[string]*tracking    // by guest
 	bases   map[volumeKey]*baseline // baselines of all volumes except tracked memory
 	pending []*volume               // volumes that are durable, but whose round is not committed or aborted yet
@@ -137,188 +129,96 @@ func (w *worker) storage(life, job context.Context, id round.ID) (*repository.Re
 // do carries out one action and reports its success to the state machine. ctx ends when the action
 // is abandoned, life when the worker ends.
 func (w *worker) do(life, ctx context.Context, a round.Action) error {
-	r, s, epoch := w.rounds, w.session, a.Round.Epoch
+	r, epoch := w.rounds, a.Round.Epoch
 	begun := time.Now()
 	defer func() {
 		r.node.Host.Log.Debug("action done", "cluster", r.cluster.Name, "epoch", epoch, "action", a.Kind.String(), "elapsed", time.Since(begun))
 	}()
+	present := w.phase
+	w.phase = nil // no step may follow one that has failed
+	if present != nil && !present.belongsTo(epoch) {
+		present = nil
+	}
+	next, err := w.advance(life, ctx, present, a)
+	if err != nil {
+		return err
+	}
+	w.phase = next
+	if event := successEvents[a.Kind]; event != nil {
+		r.post(func(m *round.Member) { event(m, epoch) })
+	}
+	return nil
+}
+
+// successEvents are the events by which the state machine learns that an action has succeeded.
+// persist posts its own event, which contains the image.
+var successEvents = map[round.ActionKind]func(*round.Member, round.Epoch){
+	round.PrepareGuests: (*round.Member).GuestsPrepared,
+	round.CutGuests:     (*round.Member).GuestsCut,
+	round.StopGuests:    (*round.Member).GuestsStopped,
+	round.SaveState:     (*round.Member).StateSaved,
+	round.ResumeGuests:  (*round.Member).GuestsResumed,
+}
+
+// advance matches an action with the present phase, carries it out and returns the next phase.
+func (w *worker) advance(life, ctx context.Context, present phase, a round.Action) (phase, error) {
+	switch s := present.(type) {
+	case preparedSession:
+		if a.Kind == round.CutGuests {
+			return s.cutGuests(ctx)
+		}
+		if a.Kind == round.GateAndDrain {
+			return s.gateAndDrain(ctx)
+		}
+	case cutSession:
+		if a.Kind == round.SendMarkers {
+			return s.sendMarkers(ctx)
+		}
+	case drainedSession:
+		if a.Kind == round.StopGuests {
+			return s.stopGuests(ctx)
+		}
+	case stoppedSession:
+		if a.Kind == round.SendMarkers {
+			return s.sendMarkers(ctx)
+		}
+	case markedSession:
+		if a.Kind == round.SaveState {
+			return s.saveState(ctx)
+		}
+	case savedSession:
+		if a.Kind == round.RecordChannels {
+			return s.recordChannels(ctx)
+		}
+	case recordedSession:
+		if a.Kind == round.ResumeGuests {
+			return s.resumeGuests(ctx)
+		}
+	case resumedSession:
+		if a.Kind == round.StartPersist {
+			return nil, w.persist(ctx, s, a.Round.Epoch)
+		}
+	}
+	// These actions begin or end a round. They are possible in every phase.
 	switch a.Kind {
 	case round.PrepareGuests:
-		repo, err := w.storage(life, ctx, a.Round)
-		if err != nil {
-			return err
-		}
-		return w.prepare(ctx, a, repo)
+		return w.prepare(life, ctx, a)
 	case round.ResumeGuests:
-		return w.resume(ctx, epoch)
-	case round.KeepImage:
-		for _, v := range w.pending {
-			v.keep()
+		if w.session == nil {
+			return nil, nil
 		}
-		w.pending = nil
-		r.node.Wire.Plane.Durable(r.cluster.Name, uint64(epoch))
-		return w.discard()
+		return nil, w.session.tryResume(ctx)
+	case round.KeepImage:
+		return nil, w.keep(a.Round.Epoch)
 	case round.DiscardImage, round.ForgetImage:
 		w.pending = nil
-		return w.discard()
-	}
-	if s == nil || s.epoch != uint64(epoch) {
-		return fault.New(fault.Internal, "no round is prepared for epoch %d", epoch)
-	}
-	switch a.Kind {
-	case round.GateAndDrain:
-		return s.gateAndDrain(ctx)
-	case round.CutGuests:
-		if err := s.cutGuests(ctx); err != nil {
-			return err
-		}
-		r.post(func(m *round.Member) { m.GuestsCut(epoch) })
-		return nil
-	case round.StopGuests:
-		if err := s.each(ctx, "stop", s.stop); err != nil {
-			return err
-		}
-		r.post(func(m *round.Member) { m.GuestsStopped(epoch) })
-		return nil
-	case round.SendMarkers:
-		return s.sendMarkers(ctx)
-	case round.SaveState:
-		if err := s.each(ctx, "save", s.save); err != nil {
-			return err
-		}
-		r.post(func(m *round.Member) { m.StateSaved(epoch) })
-		return nil
-	case round.RecordChannels:
-		return s.recordChannels(ctx)
-	case round.StartPersist:
-		return w.persist(ctx, s, epoch)
+		return nil, w.discard()
 	default:
-		return fault.New(fault.Internal, "unknown action %s", a)
+		return nil, fault.New(fault.Internal, "action %s is out of order (phase %T)", a, present)
 	}
 }
 
-// writeBack bounds how long prepare waits until the disks of a guest are flushed. A disk with 100
-// MB/s writes 3 GB in that time.
-const writeBack = 30 * time.Second
-
-// prepare checks that every guest can be cut and reserves what the round needs.
-func (w *worker) prepare(ctx context.Context, a round.Action, repo *repository.Repository) error {
-	r := w.rounds
-	w.pending = nil // left from a round whose outcome never arrived
-	if err := w.free(); err != nil {
-		return err
-	}
-	if !r.cluster.Running() {
-		return fault.New(fault.Invalid, "the guests have not been released yet")
-	}
-	if err := r.cluster.RefuseEnded(r.node.Host.Node); err != nil {
-		return err
-	}
-	for _, g := range r.cluster.Leftovers() {
-		return fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
-	}
-	if err := repo.Refresh(ctx); err != nil {
-		return fmt.Errorf("look for new packs: %w", err)
-	}
-	if use := repo.IndexUse(); use.Declined > 0 {
-		r.node.Host.Log.Warn("the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",
-			"packs", use.Declined, "index-bytes", use.Bytes, "limit-bytes", use.Limit)
-	}
-	writer, err := repo.NewWriter(repository.WriterConfig{
-		Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch), Node: r.node.Host.Node,
-	})
-	if err != nil {
-		return fmt.Errorf("open writer: %w", err)
-	}
-	s := &session{
-		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch),
-		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
-	}
-	if a.Options.Cut == round.CutBarrier {
-		s.between = stepChannels
-	}
-	w.session = s
-	for _, g := range r.cluster.Guests() {
-		switch status, err := g.Machine.Status(ctx); {
-		case err != nil:
-			return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
-		case status == vmm.StatusIOError:
-			return r.node.Host.StallFault(ctx, r.cluster, g)
-		case status != vmm.StatusRunning:
-			return fault.New(fault.Invalid, "guest %s on node %s is %s; only running guests can be checkpointed", g.Spec.Name, r.node.Host.Node, status)
-		}
-		if err := g.Machine.ReadySave(ctx); err != nil {
-			return fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))
-		}
-		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.BypassDropped(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
-	}
-	// The disks write most of their data now, so that the flush before the pause is short.
-	err = s.each(ctx, "flush disks", func(ctx context.Context, g *guestCut) error { return s.askDisksWithin(ctx, g, writeBack) })
-	if err != nil {
-		return err
-	}
-	if err := s.each(ctx, "check base images", s.recheckBases); err != nil {
-		return err
-	}
-	if err := s.reserveScratch(); err != nil {
-		return err
-	}
-	for _, g := range s.guests {
-		if err := w.chooseVolumes(ctx, s, g); err != nil {
-			return err
-		}
-	}
-	if err := s.arm(ctx, round.ModeStop); err != nil {
-		return err
-	}
-	var others []string
-	for _, m := range a.Members {
-		if m != round.NodeID(r.node.Host.Node) {
-			others = append(others, string(m))
-		}
-	}
-	err = s.beginCut(others,
-		func(node string) {
-			r.post(func(m *round.Member) { m.MarkerFrom(a.Round.Epoch, round.NodeID(node)) })
-		},
-		func(err error) { r.failed(a.Round.Epoch, round.StepCloseChannels, err) })
-	if err != nil {
-		return err
-	}
-	// This is the last step, because whatever the guests write between it and the cut prolongs the
-	// pause.
-	if err := s.arm(ctx, round.ModeLive); err != nil {
-		return err
-	}
-	if err := failpoint.Inject(ctx, failpoint.AgentAfterPrepare); err != nil {
-		return err
-	}
-	r.post(func(m *round.Member) { m.GuestsPrepared(a.Round.Epoch) })
-	return nil
-}
-
-func (w *worker) resume(ctx context.Context, epoch round.Epoch) error {
-	if s := w.session; s != nil {
-		ctx, cancel := context.WithTimeout(ctx, guest.ResumeBudget)
-		defer cancel()
-		if err := failpoint.Inject(ctx, failpoint.AgentBeforeResume); err != nil {
-			return err
-		}
-		if err := s.resume(ctx); err != nil {
-			if !s.standing() {
-				_ = wait.For(ctx, ungateRetry)
-			}
-			return err
-		}
-		if err := failpoint.Inject(ctx, failpoint.AgentAfterResume); err != nil {
-			return err
-		}
-	}
-	w.rounds.post(func(m *round.Member) { m.GuestsResumed(epoch) })
-	return nil
-}
-
-func (w *worker) persist(ctx context.Context, s *session, epoch round.Epoch) error {
+func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoch) error {
 	r := w.rounds
 	r.done.Store(0)
 	r.total.Store(0)
@@ -348,6 +248,17 @@ func (w *worker) persist(ctx context.Context, s *session, epoch round.Epoch) err
 	}
 	r.post(func(m *round.Member) { m.PersistDone(epoch, payload) })
 	return nil
+}
+
+// keep makes a committed round the baseline of the next one, and tells the data plane that it is
+// durable.
+func (w *worker) keep(epoch round.Epoch) error {
+	for _, v := range w.pending {
+		v.keep()
+	}
+	w.pending = nil
+	w.rounds.node.Wire.Plane.Durable(w.rounds.cluster.Name, uint64(epoch))
+	return w.discard()
 }
 
 // discard frees the memory of the last round. It keeps the session if guests may still be paused,

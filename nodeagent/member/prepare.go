@@ -1,0 +1,116 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"fermata/imageio/repository"
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/wire"
+	"fermata/protocol/api"
+	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
+	"fermata/vmm"
+)
+
+// writeBack bounds how long prepare waits until the disks of a guest are flushed. A disk with 100
+// MB/s writes 3 GB in that time.
+const writeBack = 30 * time.Second
+
+// prepare checks that every guest can be cut and reserves what the round needs.
+func (w *worker) prepare(life, ctx context.Context, a round.Action) (next preparedSession, err error) {
+	r := w.rounds
+	repo, err := w.storage(life, ctx, a.Round)
+	if err != nil {
+		return next, err
+	}
+	w.pending = nil // left from a round whose outcome never arrived
+	if err := w.free(); err != nil {
+		return next, err
+	}
+	if !r.cluster.Running() {
+		return next, fault.New(fault.Invalid, "the guests have not been released yet")
+	}
+	if err := r.cluster.RefuseEnded(r.node.Host.Node); err != nil {
+		return next, err
+	}
+	for _, g := range r.cluster.Leftovers() {
+		return next, fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
+	}
+	if err := repo.Refresh(ctx); err != nil {
+		return next, fmt.Errorf("look for new packs: %w", err)
+	}
+	if use := repo.IndexUse(); use.Declined > 0 {
+		r.node.Host.Log.Warn("the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",
+			"packs", use.Declined, "index-bytes", use.Bytes, "limit-bytes", use.Limit)
+	}
+	writer, err := repo.NewWriter(repository.WriterConfig{
+		Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch), Node: r.node.Host.Node,
+	})
+	if err != nil {
+		return next, fmt.Errorf("open writer: %w", err)
+	}
+	s := &session{
+		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch),
+		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
+	}
+	if a.Options.Cut == round.CutBarrier {
+		s.between = stepChannels
+	}
+	w.session = s
+	for _, g := range r.cluster.Guests() {
+		switch status, err := g.Machine.Status(ctx); {
+		case err != nil:
+			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+		case status == vmm.StatusIOError:
+			return next, r.node.Host.StallFault(ctx, r.cluster, g)
+		case status != vmm.StatusRunning:
+			return next, fault.New(fault.Invalid, "guest %s on node %s is %s; only running guests can be checkpointed", g.Spec.Name, r.node.Host.Node, status)
+		}
+		if err := g.Machine.ReadySave(ctx); err != nil {
+			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))
+		}
+		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.BypassDropped(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
+	}
+	// The disks write most of their data now, so that the flush before the pause is short.
+	err = s.each(ctx, "flush disks", func(ctx context.Context, g *guestCut) error { return s.askDisksWithin(ctx, g, writeBack) })
+	if err != nil {
+		return next, err
+	}
+	if err := s.each(ctx, "check base images", s.recheckBases); err != nil {
+		return next, err
+	}
+	if err := s.reserveScratch(); err != nil {
+		return next, err
+	}
+	for _, g := range s.guests {
+		if err := w.chooseVolumes(ctx, s, g); err != nil {
+			return next, err
+		}
+	}
+	if err := s.arm(ctx, round.ModeStop); err != nil {
+		return next, err
+	}
+	var others []string
+	for _, m := range a.Members {
+		if m != round.NodeID(r.node.Host.Node) {
+			others = append(others, string(m))
+		}
+	}
+	err = s.beginCut(others,
+		func(node string) {
+			r.post(func(m *round.Member) { m.MarkerFrom(a.Round.Epoch, round.NodeID(node)) })
+		},
+		func(err error) { r.failed(a.Round.Epoch, round.StepCloseChannels, err) })
+	if err != nil {
+		return next, err
+	}
+	// This is the last step, because whatever the guests write between it and the cut prolongs the
+	// pause.
+	if err := s.arm(ctx, round.ModeLive); err != nil {
+		return next, err
+	}
+	return preparedSession{s}, failpoint.Inject(ctx, failpoint.AgentAfterPrepare)
+}
