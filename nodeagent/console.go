@@ -117,9 +117,7 @@ func (a *Agent) trimConsoles(ctx context.Context) {
 		for _, c := range a.host.Clusters() {
 			// A guest that the agent cannot reach may still print.
 			for _, g := range append(c.Guests(), c.Leftovers()...) {
-				if !g.Adopted() {
-					a.trimConsole(g)
-				}
+				a.trimConsole(g)
 			}
 		}
 		return false, nil
@@ -127,7 +125,7 @@ func (a *Agent) trimConsoles(ctx context.Context) {
 }
 
 func (a *Agent) trimConsole(g *guest.Guest) {
-	for _, path := range g.Output() {
+	for _, path := range g.Owner().Output() {
 		if err := dataplane.Trim(path, a.cfg.ConsoleBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
 			a.log.Error("cannot trim console", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 		}

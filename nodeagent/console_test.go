@@ -78,7 +78,7 @@ func TestConsole_OfAGuestOutOfReachIsTrimmed(t *testing.T) {
 	b.agent.cfg.ConsoleBytes = 256 << 10
 	lost := &guest.Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1"}, Dir: t.TempDir()}
 	b.cluster.SetAside(lost, api.GuestState_GUEST_STATE_UNKNOWN)
-	for _, path := range lost.Output() {
+	for _, path := range lost.Owner().Output() {
 		if err := os.WriteFile(path, make([]byte, 1<<20), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -86,7 +86,7 @@ func TestConsole_OfAGuestOutOfReachIsTrimmed(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	stop() // after the first pass
 	b.agent.trimConsoles(ctx)
-	for _, path := range lost.Output() {
+	for _, path := range lost.Owner().Output() {
 		if taken := spaceOf(t, path); taken > b.agent.cfg.ConsoleBytes {
 			t.Errorf("%s takes %d bytes, limit %d", path, taken, b.agent.cfg.ConsoleBytes)
 		}

@@ -103,10 +103,7 @@ func askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest, s *api.Gu
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
 	s.Pid = int32(g.Machine.PID())
-	if g.Adopted() {
-		found := g.Machine.State().Config
-		s.MemoryBytes, s.Vcpus = found.MemoryBytes, uint32(found.VCPUs)
-	}
+	s.MemoryBytes, s.Vcpus = g.Owner().Size()
 	if status, err := g.Machine.Status(ctx); err == nil {
 		switch status {
 		case vmm.StatusRunning:

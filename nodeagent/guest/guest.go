@@ -53,14 +53,6 @@ type Guest struct {
 // guest boots from a disk.
 type BootFiles struct{ Kernel, Initrd string }
 
-// Adopted reports whether the guest was not started by an agent. Destroying it then only means to
-// detach from it.
-func (g *Guest) Adopted() bool { return g.Spec.GetAdopt() != "" }
-
-// Output returns the paths of the files that the guest's console and its QEMU write to. The agent
-// need not have a connection to the guest.
-func (g *Guest) Output() []string { return qemu.OutputPaths(g.Dir) }
-
 // CheckName refuses an invalid name of a cluster, guest, card or disk. Names become file names and
 // link labels. what is the kind of object, for the error.
 func CheckName(what, name string) error {

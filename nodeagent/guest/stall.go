@@ -64,7 +64,7 @@ func (h *Host) WatchDisks(ctx context.Context) {
 				continue
 			}
 			for _, guest := range c.Guests() {
-				if len(guest.Spec.Disks) > 0 || guest.Adopted() {
+				if guest.Owner().mayHaveDisks() {
 					g.Go(func() error { h.lookAtDisks(ctx, c, guest); return nil })
 				}
 			}
@@ -94,7 +94,7 @@ func (h *Host) lookAtDisks(ctx context.Context, c *Cluster, g *Guest) {
 		c.setStall(g, s)
 		h.Tell()
 		log.Error("a disk error has stopped the guest", "reason", s.reason)
-	case s.due(g) && !g.Adopted(): // the owner of an adopted guest resumes it
+	case g.Owner().retryDue(s):
 		h.retry(ctx, c, g, *s)
 	}
 }
@@ -129,16 +129,7 @@ func diskReason(g *Guest, d vmm.DiskError) string {
 	if !d.NoSpace {
 		return fmt.Sprintf("disk %s: the node cannot read or write its image", d.Disk)
 	}
-	if g.Adopted() {
-		return fmt.Sprintf("disk %s: no space left for its image", d.Disk)
-	}
-	free := roomFor(g)
-	for _, spec := range g.Spec.Disks {
-		if spec.Name == d.Disk && spec.QuotaBytes > 0 && free > roomLeft {
-			return fmt.Sprintf("disk %s: "+quotaReached+" %d MiB is used up", d.Disk, spec.QuotaBytes>>20)
-		}
-	}
-	return fmt.Sprintf("disk %s: no space left on the file system of %s (%d KiB free)", d.Disk, g.Dir, free>>10)
+	return fmt.Sprintf("disk %s: %s", d.Disk, g.Owner().noSpaceReason(d.Disk))
 }
 
 // roomFor returns the free space on the file system of a guest's overlays, in bytes.
@@ -192,16 +183,7 @@ func (h *Host) StallFault(ctx context.Context, c *Cluster, g *Guest) error {
 	if s == nil {
 		s = h.newStall(ctx, g)
 	}
-	way := "free some space there, and the guest continues by itself"
-	switch {
-	case g.Adopted():
-		way = "repair the disk; whoever started the guest must then resume it"
-	case s.class != fault.NoSpace:
-		way = "repair the disk, and the agent resumes the guest; the node's log has details"
-	case strings.Contains(s.reason, quotaReached):
-		way = fmt.Sprintf("use `fermata rollback %s` to go back to a checkpoint", c.Name)
-	}
-	return fault.New(s.class, "guest %s on node %s stands still: %s; %s", g.Spec.Name, h.Node, s.reason, way)
+	return fault.New(s.class, "guest %s on node %s stands still: %s; %s", g.Spec.Name, h.Node, s.reason, g.Owner().stallAdvice(s))
 }
 
 // Continue resumes a guest. If a disk error stops the guest again at once, that is not an error of

@@ -62,3 +62,22 @@ func TestStallFault_AdviceIgnoresNames(t *testing.T) {
 		t.Errorf("error %q, want the advice to free some space", err)
 	}
 }
+
+// TestStall_AdoptedGuestIsLeftToItsOwner checks that the agent reports the disk error of an adopted
+// guest, but does not resume the guest.
+func TestStall_AdoptedGuestIsLeftToItsOwner(t *testing.T) {
+	h := NewHost(Config{Node: "n1", Log: hclog.NewNullLogger(), Tell: func() {}})
+	c := h.newCluster(journal.Cluster{Name: "c"})
+	g := &Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1", Adopt: "/run/g1.qmp"}, Machine: fullDisk{}}
+	c.Complete(g)
+	h.lookAtDisks(t.Context(), c, g)
+	c.stallOf(g).next = time.Now()
+	h.lookAtDisks(t.Context(), c, g)
+	if c.stallOf(g).wait != firstRetry {
+		t.Error("the agent has tried to resume the guest")
+	}
+	want := "disk root: no space left for its image; repair the disk; whoever started the guest must then resume it"
+	if err := h.StallFault(t.Context(), c, g); !strings.Contains(err.Error(), want) {
+		t.Errorf("error %q, want %q", err, want)
+	}
+}

@@ -20,7 +20,6 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/guestport"
-	"fermata/vmm"
 	"fermata/vmm/qemu"
 )
 
@@ -53,11 +52,7 @@ func (b *builder) make(ctx context.Context) (err error) {
 	if err := k.Host.Journal.PutGuest(rec); err != nil {
 		return err
 	}
-	start := b.launch
-	if g.Spec.Adopt != "" {
-		start = b.adopt
-	}
-	if err := start(ctx); err != nil {
+	if err := ownerOf(g.Spec).start(ctx, b); err != nil {
 		return err
 	}
 	if rec.Machine, err = json.Marshal(g.Machine.State()); err != nil {
@@ -191,41 +186,4 @@ func encodeSpec(spec *api.GuestSpec) (json.RawMessage, error) {
 		return nil, fmt.Errorf("encode guest %s: %w", spec.GetName(), err)
 	}
 	return b, nil
-}
-
-// adopt connects to the QEMU of a guest that was not started by an agent. It does not change the
-// QEMU's state: a guest that is to be checkpointed must be running already, and one that is to be
-// restored must wait for a saved state.
-func (b *builder) adopt(ctx context.Context) error {
-	g := b.guest
-	if err := b.keeper.Rules.CheckSocket(g.Spec.Adopt); err != nil {
-		return fmt.Errorf("adopt: %w", err)
-	}
-	if err := freshDirectories(g.Dir); err != nil {
-		return err
-	}
-	found, err := qemu.Adopt(ctx, g.Spec.Name, g.Spec.Adopt, g.Dir)
-	if err != nil {
-		return guest.MachineFault(err)
-	}
-	g.Machine = found
-	status, err := found.Status(ctx)
-	if err != nil {
-		return err
-	}
-	return fitToAdopt(g.Spec, status, b.image != nil)
-}
-
-// fitToAdopt refuses to adopt a QEMU in the wrong state. It must be running or, if restored is set,
-// wait for a saved state.
-func fitToAdopt(spec *api.GuestSpec, status vmm.Status, restored bool) error {
-	switch {
-	case !restored && status == vmm.StatusIncoming:
-		return fault.New(fault.Invalid, "the QEMU at %s waits for a saved state; use `fermata restart` to restore a checkpoint into it", spec.Adopt)
-	case !restored && status != vmm.StatusRunning:
-		return fault.New(fault.Invalid, "the guest at %s is %s; resume it before you adopt it", spec.Adopt, status)
-	case restored && status != vmm.StatusIncoming:
-		return fault.New(fault.Invalid, "the QEMU at %s is %s, but only a new one can be restored; end it and start an identical QEMU there with -S -incoming defer", spec.Adopt, status)
-	}
-	return nil
 }

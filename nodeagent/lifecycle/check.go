@@ -49,7 +49,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		if len(create.Images) > 0 {
 			check.image = create.Images[i]
 		}
-		if err := check.run(ctx); err != nil {
+		if err := ownerOf(spec).check(ctx, check); err != nil {
 			errs = append(errs, fmt.Errorf("guest %s: %w", spec.Name, err))
 		}
 	}
@@ -184,17 +184,6 @@ type guestCheck struct {
 	freed   uint64             // size of the memory files that will be gone by then, in bytes
 }
 
-func (c *guestCheck) run(ctx context.Context) error {
-	if c.spec.Adopt != "" {
-		return c.adopted(ctx)
-	}
-	errs := []error{c.bootFiles(), c.disks(ctx)}
-	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
-		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
-	}
-	return errors.Join(append(errs, c.machine(ctx))...)
-}
-
 // bootFiles checks that the files for a fresh boot can be opened. An image contains its own.
 func (c *guestCheck) bootFiles() error {
 	if c.image != nil {
@@ -299,32 +288,6 @@ func previewFault(err error) error {
 		return guest.MachineFault(err)
 	}
 	return fault.Wrap(fault.Invalid, err, "")
-}
-
-// adopted checks whether a QEMU that is to be adopted is in the right state.
-func (c *guestCheck) adopted(ctx context.Context) error {
-	if err := c.keeper.Rules.CheckSocket(c.spec.Adopt); err != nil {
-		return err
-	}
-	status, err := c.adoptedStatus(ctx)
-	if err != nil {
-		return fault.Wrap(fault.Invalid, err, "no QEMU answers at %s", c.spec.Adopt)
-	}
-	return fitToAdopt(c.spec, status, c.image != nil)
-}
-
-// adoptedStatus asks a QEMU for its status. If the agent has adopted it already, it uses the
-// existing connection, because a monitor serves only one. If that QEMU has exited, a new one may
-// listen on the same socket.
-func (c *guestCheck) adoptedStatus(ctx context.Context) (vmm.Status, error) {
-	if g, err := c.keeper.Host.Find(c.cluster, c.spec.Name); err == nil && g.Adopted() {
-		if status, err := g.Machine.Status(ctx); err != nil || status != vmm.StatusDead {
-			return status, err
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
-	defer cancel()
-	return qemu.AskStatus(ctx, c.spec.Adopt)
 }
 
 // checkImages checks that the packs contain everything that the images need.

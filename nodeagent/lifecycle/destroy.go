@@ -30,13 +30,9 @@ func (k *Keeper) Destroy(ctx context.Context, req *api.DestroyGuestsRequest) err
 // Preconditions: the caller has the cluster's turn.
 func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) error {
 	if ended != nil {
-		// The guests end anyway, except adopted ones, which must not stay paused.
 		k.Host.Log.Warn("round did not end in time", "cluster", c.Name, "error", ended)
 		for _, g := range c.Guests() {
-			if !g.Adopted() {
-				continue
-			}
-			if err := g.Machine.Continue(ctx); err != nil {
+			if err := ownerOf(g.Spec).handBack(ctx, g.Machine); err != nil {
 				k.Host.Log.Error("cannot resume an adopted guest", "cluster", c.Name, "guest", g.Spec.Name, "error", err)
 			}
 		}
@@ -74,8 +70,8 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 			g.Machine = m
 		}
 	}
-	if g.Machine != nil && !g.Adopted() {
-		if err := g.Machine.Kill(ctx); err != nil {
+	if g.Machine != nil {
+		if err := ownerOf(g.Spec).end(ctx, g.Machine); err != nil {
 			return err
 		}
 	}

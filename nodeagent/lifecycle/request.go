@@ -53,7 +53,7 @@ func checkCreate(req *api.CreateGuestsRequest) error {
 
 // checkGuest refuses specifications whose creation would do work before the driver refuses them.
 func checkGuest(spec *api.GuestSpec) error {
-	errs := []error{guest.CheckName("guest", spec.GetName()), checkAdopt(spec)}
+	errs := []error{guest.CheckName("guest", spec.GetName()), ownerOf(spec).checkSpec(spec)}
 	invalid := func(format string, args ...any) {
 		errs = append(errs, fault.New(fault.Invalid, "guest "+spec.GetName()+": "+format, args...))
 	}
@@ -86,19 +86,4 @@ func checkGuest(spec *api.GuestSpec) error {
 		names["disk "+d.GetName()] = true
 	}
 	return errors.Join(errs...)
-}
-
-// checkAdopt refuses an adopted guest whose specification describes its machine.
-func checkAdopt(spec *api.GuestSpec) error {
-	if spec.GetAdopt() == "" {
-		return nil
-	}
-	if !filepath.IsAbs(spec.Adopt) {
-		return fault.New(fault.Invalid, "guest %s: adopt: path %q is not absolute", spec.GetName(), spec.Adopt)
-	}
-	if spec.MemoryBytes != 0 || spec.Vcpus != 0 || spec.Machine != "" || spec.Cpu != "" || spec.Accel != "" ||
-		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool {
-		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
-	}
-	return nil
 }

@@ -177,8 +177,8 @@ func (w *worker) track(ctx context.Context, g *guest.Guest) (*tracking, error) {
 	name := g.Spec.Name
 	if t := w.tracked[name]; t != nil {
 		err := t.tracker.Check()
-		if err == nil && g.Adopted() { // its owner may have added a device whose writes cannot be tracked
-			err = g.Machine.Trackable(ctx)
+		if err == nil {
+			err = g.Owner().StillTrackable(ctx)
 		}
 		if err == nil {
 			return t, nil

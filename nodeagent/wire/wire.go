@@ -299,11 +299,12 @@ func (w *Wire) rejoinCard(g *guest.Guest, n *api.NICSpec) error {
 // Belongs registers the process of a guest and its output files with the data plane. It skips
 // adopted guests, which somebody else manages and which have no card on the fabric.
 func (w *Wire) Belongs(g *guest.Guest) error {
-	if g.Adopted() {
+	output := g.Owner().Output()
+	if len(output) == 0 {
 		return nil
 	}
 	return w.Plane.Belongs(g.Cluster, g.Spec.Name, dataplane.Process{
-		PID: g.Machine.PID(), Output: g.Output(), OutputBytes: w.ConsoleBytes,
+		PID: g.Machine.PID(), Output: output, OutputBytes: w.ConsoleBytes,
 	})
 }
 

@@ -1,0 +1,136 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/vmm"
+	"fermata/vmm/qemu"
+)
+
+// owner contains everything about creating and destroying a guest that depends on who starts its
+// QEMU. guest.Owner is the counterpart for the time in between.
+type owner interface {
+	// checkSpec refuses settings that this kind of guest cannot have.
+	checkSpec(spec *api.GuestSpec) error
+	// check returns the reasons why the guest could not be created, or nil. It changes nothing.
+	check(ctx context.Context, c *guestCheck) error
+	// start gives the builder's guest its machine.
+	start(ctx context.Context, b *builder) error
+	// handBack resumes a machine that a round may have left paused, if it will outlive its guest.
+	handBack(ctx context.Context, m guest.Machine) error
+	// end kills the machine if it belongs to the agent.
+	end(ctx context.Context, m guest.Machine) error
+}
+
+// ownerOf returns the implementation for a guest.
+func ownerOf(spec *api.GuestSpec) owner {
+	if spec.GetAdopt() != "" {
+		return adopted{}
+	}
+	return launched{}
+}
+
+// launched is for guests whose QEMU the agent starts and kills.
+type launched struct{}
+
+func (launched) checkSpec(*api.GuestSpec) error { return nil }
+
+func (launched) check(ctx context.Context, c *guestCheck) error {
+	errs := []error{c.bootFiles(), c.disks(ctx)}
+	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
+		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
+	}
+	return errors.Join(append(errs, c.machine(ctx))...)
+}
+
+func (launched) start(ctx context.Context, b *builder) error { return b.launch(ctx) }
+
+func (launched) handBack(context.Context, guest.Machine) error { return nil }
+
+func (launched) end(ctx context.Context, m guest.Machine) error { return m.Kill(ctx) }
+
+// adopted is for guests whose QEMU somebody else has started. The agent only connects to it.
+type adopted struct{}
+
+func (adopted) checkSpec(spec *api.GuestSpec) error {
+	if !filepath.IsAbs(spec.Adopt) {
+		return fault.New(fault.Invalid, "guest %s: adopt: path %q is not absolute", spec.GetName(), spec.Adopt)
+	}
+	if spec.MemoryBytes != 0 || spec.Vcpus != 0 || spec.Machine != "" || spec.Cpu != "" || spec.Accel != "" ||
+		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool {
+		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
+	}
+	return nil
+}
+
+func (o adopted) check(ctx context.Context, c *guestCheck) error {
+	if err := c.keeper.Rules.CheckSocket(c.spec.Adopt); err != nil {
+		return err
+	}
+	status, err := o.status(ctx, c)
+	if err != nil {
+		return fault.Wrap(fault.Invalid, err, "no QEMU answers at %s", c.spec.Adopt)
+	}
+	return fitToAdopt(c.spec, status, c.image != nil)
+}
+
+// status asks a QEMU for its status. If the agent has adopted it already, it uses the
+// existing connection, because a monitor serves only one. If that QEMU has exited, a new one may
+// listen on the same socket.
+func (o adopted) status(ctx context.Context, c *guestCheck) (vmm.Status, error) {
+	if g, err := c.keeper.Host.Find(c.cluster, c.spec.Name); err == nil && ownerOf(g.Spec) == o {
+		if status, err := g.Machine.Status(ctx); err != nil || status != vmm.StatusDead {
+			return status, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
+	defer cancel()
+	return qemu.AskStatus(ctx, c.spec.Adopt)
+}
+
+// start connects to the QEMU and does not change its state. A guest that is to be checkpointed must
+// be running already, and one that is to be restored must wait for a saved state.
+func (adopted) start(ctx context.Context, b *builder) error {
+	g := b.guest
+	if err := b.keeper.Rules.CheckSocket(g.Spec.Adopt); err != nil {
+		return fmt.Errorf("adopt: %w", err)
+	}
+	if err := freshDirectories(g.Dir); err != nil {
+		return err
+	}
+	found, err := qemu.Adopt(ctx, g.Spec.Name, g.Spec.Adopt, g.Dir)
+	if err != nil {
+		return guest.MachineFault(err)
+	}
+	g.Machine = found
+	status, err := found.Status(ctx)
+	if err != nil {
+		return err
+	}
+	return fitToAdopt(g.Spec, status, b.image != nil)
+}
+
+// fitToAdopt refuses to adopt a QEMU in the wrong state. It must be running or, if restored is set,
+// wait for a saved state.
+func fitToAdopt(spec *api.GuestSpec, status vmm.Status, restored bool) error {
+	switch {
+	case !restored && status == vmm.StatusIncoming:
+		return fault.New(fault.Invalid, "the QEMU at %s waits for a saved state; use `fermata restart` to restore a checkpoint into it", spec.Adopt)
+	case !restored && status != vmm.StatusRunning:
+		return fault.New(fault.Invalid, "the guest at %s is %s; resume it before you adopt it", spec.Adopt, status)
+	case restored && status != vmm.StatusIncoming:
+		return fault.New(fault.Invalid, "the QEMU at %s is %s, but only a new one can be restored; end it and start an identical QEMU there with -S -incoming defer", spec.Adopt, status)
+	}
+	return nil
+}
+
+func (adopted) handBack(ctx context.Context, m guest.Machine) error { return m.Continue(ctx) }
+
+func (adopted) end(context.Context, guest.Machine) error { return nil }
