@@ -116,7 +116,7 @@ func (a *Agent) trimConsoles(ctx context.Context) {
 	_ = wait.Until(ctx, trimPoll, func() (bool, error) {
 		for _, c := range a.host.Clusters() {
 			// A guest that the agent cannot reach may still print.
-			for _, g := range append(c.Guests(), c.Leftovers()...) {
+			for _, g := range c.All() {
 				a.trimConsole(g)
 			}
 		}

@@ -77,7 +77,7 @@ func TestConsole_OfAGuestOutOfReachIsTrimmed(t *testing.T) {
 	b := newBench(t, 0)
 	b.agent.cfg.ConsoleBytes = 256 << 10
 	lost := &guest.Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1"}, Dir: t.TempDir()}
-	b.cluster.SetAside(lost, api.GuestState_GUEST_STATE_UNKNOWN)
+	b.cluster.SetAside(lost)
 	for _, path := range lost.Owner().Output() {
 		if err := os.WriteFile(path, make([]byte, 1<<20), 0o600); err != nil {
 			t.Fatal(err)

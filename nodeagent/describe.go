@@ -73,10 +73,9 @@ func support(info probe.Info) *api.QEMUSupport {
 // lostGuests returns the status of a cluster's lost guests.
 func (a *Agent) lostGuests(c *guest.Cluster) []*api.GuestStatus {
 	var out []*api.GuestStatus
-	for _, lost := range c.Lost() {
-		s := a.statusOf(lost.Guest)
-		s.State = lost.State
-		addEnding(s, lost.Ending)
+	for _, g := range c.Lost() {
+		s := a.statusOf(g)
+		addEnding(s, c.Ending(g))
 		out = append(out, s)
 	}
 	return out

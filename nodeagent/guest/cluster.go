@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
 
 	"fermata/nodeagent/journal"
-	"fermata/protocol/api"
 	"fermata/protocol/round"
 )
 
@@ -26,14 +24,11 @@ type Cluster struct {
 	journal *journal.Journal    // immutable
 	turn    *semaphore.Weighted // of weight 1; serialises create, release and destroy, see TakeTurn
 
-	mu      sync.Mutex
-	rec     journal.Cluster   // the cluster's record in the journal; guarded by mu
-	guests  map[string]*Guest // complete guests, by name; guarded by mu
-	partial map[string]*Guest // guests that are being created, and lost ones; guarded by mu
-	rounds  Rounds            // nil if the cluster takes part in no rounds; guarded by mu
-	// running is true once this agent has started or resumed all guests. From then on only rounds
-	// pause and resume them. Guarded by mu.
-	running bool
+	mu     sync.Mutex
+	rec    journal.Cluster   // the cluster's record in the journal; guarded by mu
+	guests map[string]*Guest // by name; guarded by mu
+	state  clusterState      // only apply changes it; guarded by mu
+	rounds Rounds            // the member of a created or active cluster; guarded by mu
 }
 
 // Rounds is the cluster's member in checkpoint rounds. Package member implements it.
@@ -54,7 +49,7 @@ type Rounds interface {
 func (h *Host) newCluster(rec journal.Cluster) *Cluster {
 	return &Cluster{
 		Name: rec.Name, journal: h.Journal, turn: semaphore.NewWeighted(1), rec: rec,
-		guests: map[string]*Guest{}, partial: map[string]*Guest{},
+		guests: map[string]*Guest{}, state: idle,
 	}
 }
 
@@ -91,22 +86,29 @@ func (c *Cluster) Record() journal.Cluster {
 	return c.rec
 }
 
+// All returns the guests in every state, sorted by name.
+func (c *Cluster) All() []*Guest { return c.list(func(guestState) bool { return true }) }
+
 // Guests returns the complete guests, sorted by name.
-func (c *Cluster) Guests() []*Guest {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return byName(c.guests)
-}
+func (c *Cluster) Guests() []*Guest { return c.list(guestState.isComplete) }
 
 // Leftovers returns the guests that are being created and the lost ones, sorted by name.
 func (c *Cluster) Leftovers() []*Guest {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return byName(c.partial)
+	return c.list(func(s guestState) bool { return !s.isComplete() })
 }
 
-func byName(guests map[string]*Guest) []*Guest {
-	return slices.SortedFunc(maps.Values(guests), func(a, b *Guest) int { return strings.Compare(a.Spec.Name, b.Spec.Name) })
+// Lost returns the guests that the agent can only destroy, sorted by name.
+func (c *Cluster) Lost() []*Guest { return c.list(guestState.isLost) }
+
+func (c *Cluster) list(wanted func(guestState) bool) (guests []*Guest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(c.guests)) {
+		if g := c.guests[name]; wanted(g.state) {
+			guests = append(guests, g)
+		}
+	}
+	return guests
 }
 
 // Add adds guests that are about to be created. Their memory counts as used from now on.
@@ -114,7 +116,7 @@ func (c *Cluster) Add(guests ...*Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, g := range guests {
-		c.partial[g.Spec.Name] = g
+		c.move(g, creating)
 	}
 }
 
@@ -122,35 +124,36 @@ func (c *Cluster) Add(guests ...*Guest) {
 func (c *Cluster) Complete(g *Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.partial, g.Spec.Name)
-	c.guests[g.Spec.Name] = g
+	c.move(g, healthy)
 }
 
-// SetAside makes g a lost guest, which others see in state as.
-func (c *Cluster) SetAside(g *Guest, as api.GuestState) {
+// SetAside makes g a lost guest.
+//
+// Preconditions: g is not being watched; see Unwatch.
+func (c *Cluster) SetAside(g *Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	g.lost = as
-	delete(c.guests, g.Spec.Name)
-	c.partial[g.Spec.Name] = g
+	if g.state == ended || g.state == dead {
+		c.move(g, dead)
+	} else {
+		c.move(g, lost)
+	}
 }
 
 // Forget removes a guest that has been destroyed completely.
 func (c *Cluster) Forget(g *Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.partial, g.Spec.Name)
+	c.move(g, unlisted)
 }
 
-// Memory returns the memory of all guests, including partial ones, in bytes.
+// Memory returns the memory of all guests, complete or not, in bytes.
 func (c *Cluster) Memory() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var n int64
-	for _, guests := range []map[string]*Guest{c.guests, c.partial} {
-		for _, g := range guests {
-			n += int64(g.Spec.MemoryBytes)
-		}
+	for _, g := range c.guests {
+		n += int64(g.Spec.MemoryBytes)
 	}
 	return n
 }
@@ -159,33 +162,24 @@ func (c *Cluster) Memory() int64 {
 func (c *Cluster) Running() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.running
+	return c.state.isRunning()
 }
 
-// SetRunning sets what Running reports.
-func (c *Cluster) SetRunning(running bool) {
+// SetRunning records that this agent has started or resumed all guests. From then on only rounds
+// pause and resume them.
+//
+// Preconditions: the caller has the cluster's turn, and Running reports false.
+func (c *Cluster) SetRunning() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.running = running
+	c.apply(letRun)
 }
 
-// Lost is a guest that the agent can only destroy, for example because it has ended.
-type Lost struct {
-	*Guest
-	State  api.GuestState  // the state that others see
-	Ending *journal.Ending // nil if the guest has not ended by itself
-}
-
-// Lost returns the lost guests, sorted by name.
-func (c *Cluster) Lost() (all []Lost) {
+// Reset makes Running report false, because an incarnation of the cluster begins or ends.
+func (c *Cluster) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, g := range byName(c.partial) {
-		if g.lost != api.GuestState_GUEST_STATE_UNSPECIFIED {
-			all = append(all, Lost{Guest: g, State: g.lost, Ending: g.ending})
-		}
-	}
-	return all
+	c.apply(reset)
 }
 
 // Rounds returns the cluster's member in rounds, or nil if the cluster takes part in none.
@@ -196,20 +190,25 @@ func (c *Cluster) Rounds() Rounds {
 }
 
 // SetRounds makes r the cluster's member in rounds.
+//
+// Preconditions: the cluster has no member.
 func (c *Cluster) SetRounds(r Rounds) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.apply(joinRounds)
 	c.rounds = r
 }
 
 // EndRounds ends the cluster's participation in rounds, if any. See Rounds.End.
 func (c *Cluster) EndRounds(ctx context.Context) error {
 	c.mu.Lock()
+	if !c.state.hasMember() {
+		c.mu.Unlock()
+		return nil
+	}
+	c.apply(leaveRounds)
 	r := c.rounds
 	c.rounds = nil
 	c.mu.Unlock()
-	if r == nil {
-		return nil
-	}
 	return r.End(ctx)
 }

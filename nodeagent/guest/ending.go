@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"fermata/nodeagent/journal"
-	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
@@ -46,9 +45,7 @@ func (h *Host) noteEnd(c *Cluster, g *Guest, e journal.Ending) {
 	if err := h.Journal.UpdateGuest(c.Name, g.Spec.Name, func(rec *journal.Guest) { rec.Ending = &e }); err != nil {
 		log.Error("cannot journal the end of the guest", "error", err)
 	}
-	c.mu.Lock()
-	g.ending = &e
-	c.mu.Unlock()
+	c.setEnding(g, &e)
 	h.Tell()
 }
 
@@ -56,11 +53,8 @@ func (h *Host) noteEnd(c *Cluster, g *Guest, e journal.Ending) {
 // error of the search for its process.
 func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause error) {
 	log := h.Log.With("cluster", rec.Cluster, "guest", rec.Name)
-	c.SetAside(g, api.GuestState_GUEST_STATE_DEAD)
 	if rec.Ending != nil {
-		c.mu.Lock()
-		g.ending = rec.Ending
-		c.mu.Unlock()
+		c.setEnding(g, rec.Ending)
 	} else {
 		log.Debug("process of the guest not found", "error", cause)
 		h.noteEnd(c, g, journal.Ending{Why: "it ended while no agent was running, noticed at " + clock(time.Now())})
@@ -69,6 +63,18 @@ func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause err
 	if err := os.RemoveAll(h.MemoryPath(rec.Cluster, rec.Name)); err != nil {
 		log.Error("cannot remove the memory file of a dead guest", "error", err)
 	}
+}
+
+// setEnding records that a guest has ended by itself. A complete guest stays complete.
+func (c *Cluster) setEnding(g *Guest, e *journal.Ending) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g.state.isComplete() {
+		c.move(g, ended)
+	} else {
+		c.move(g, dead)
+	}
+	g.ending = e
 }
 
 // Ending returns how a guest has ended by itself, or nil if it has not, as far as is known.
@@ -81,16 +87,16 @@ func (c *Cluster) Ending(g *Guest) *journal.Ending {
 // RefuseEnded returns an error that names the guests that have ended by themselves, if there are
 // any.
 func (c *Cluster) RefuseEnded(node string) error {
-	var ended []string
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
+	var texts []string
+	for _, g := range c.All() {
 		if e := c.Ending(g); e != nil {
-			ended = append(ended, fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(e)))
+			texts = append(texts, fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(e)))
 		}
 	}
-	if len(ended) == 0 {
+	if len(texts) == 0 {
 		return nil
 	}
-	return fault.New(fault.Invalid, "%s; use `fermata rollback %s` to go back to a checkpoint", strings.Join(ended, "; "), c.Name)
+	return fault.New(fault.Invalid, "%s; use `fermata rollback %s` to go back to a checkpoint", strings.Join(texts, "; "), c.Name)
 }
 
 // endingText returns why a guest ended and, if known, when.

@@ -75,11 +75,10 @@ func (c *Cluster) admit(f *api.Fence) (tell func(context.Context) error, err err
 		return nil, err
 	}
 	c.rec = rec
-	r := c.rounds
-	if r == nil {
+	if !c.state.hasMember() {
 		return nil, nil
 	}
-	token := tokenOf(rec, f)
+	r, token := c.rounds, tokenOf(rec, f)
 	return func(ctx context.Context) error { return r.Fence(ctx, token) }, nil
 }
 

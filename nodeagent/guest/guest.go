@@ -25,8 +25,8 @@ type Guest struct {
 	Spec     *api.GuestSpec
 	Dir      string // runtime directory
 	Boot     BootFiles
-	Machine  Machine        // nil if none was launched or found
-	Process  *qemu.State    // record of a process that the agent could not reach; else nil
+	Machine  Machine        // every complete guest has one; for other guests, see Attach
+	Process  qemu.State     // an earlier agent's record of the guest's process, for Attach
 	NICs     []*api.NICSpec // NICs on the fabric
 	Injected uint64         // number of recorded frames injected when the guest was restored
 	Lacked   journal.Lacked // memory blocks missing when the guest was restored
@@ -38,15 +38,10 @@ type Guest struct {
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running
 
-	stall *stall // disk error that has stopped the guest, or nil; guarded by Cluster.mu
-
-	// ending is how the guest has ended by itself; nil if it has not, as far as is known. Guarded
-	// by Cluster.mu.
-	ending *journal.Ending
-
-	// lost is the state that others see of a lost guest. It is zero for a guest that is being
-	// created, which others do not see. Guarded by Cluster.mu.
-	lost api.GuestState
+	// Cluster.mu guards these:
+	state  guestState      // only Cluster.move changes it
+	stall  *stall          // the disk error of a stalled guest
+	ending *journal.Ending // how an ended or dead guest has ended
 }
 
 // BootFiles are the paths from which QEMU loads a kernel and its RAM disk. They are empty if the

@@ -68,7 +68,7 @@ func (h *Host) Find(cluster, name string) (*Guest, error) {
 	if c := h.Cluster(cluster); c != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if g, ok := c.guests[name]; ok {
+		if g, ok := c.guests[name]; ok && g.state.isComplete() {
 			return g, nil
 		}
 	}

@@ -3,6 +3,7 @@ package guest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 
 	"fermata/protocol/fault"
@@ -44,6 +45,35 @@ type Machine interface {
 }
 
 var _ Machine = (*qemu.Machine)(nil)
+
+// Attach connects to the guest's process and sets g.Machine, unless that is set already. It returns
+// vmm.ErrGone if there is no process to connect to.
+//
+// Preconditions: the caller has the cluster's turn.
+func (g *Guest) Attach(ctx context.Context) error {
+	if g.Machine != nil {
+		return nil
+	}
+	if g.Process.PID == 0 {
+		return fmt.Errorf("find machine: %w", vmm.ErrGone)
+	}
+	m, err := qemu.Attach(ctx, g.Process)
+	if err != nil {
+		return fmt.Errorf("find machine: %w", err)
+	}
+	g.Machine = m
+	return nil
+}
+
+// Detach closes the connection to the guest's process, if there is one. It does not end the process.
+//
+// Preconditions: the caller has the cluster's turn.
+func (g *Guest) Detach() error {
+	if g.Machine == nil {
+		return nil
+	}
+	return g.Machine.Detach()
+}
 
 // MachineFault adds the class to an error of the machine driver.
 func MachineFault(err error) error {

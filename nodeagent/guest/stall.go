@@ -86,7 +86,7 @@ func (h *Host) lookAtDisks(ctx context.Context, c *Cluster, g *Guest) {
 	switch {
 	case status != vmm.StatusIOError && s == nil:
 	case status != vmm.StatusIOError:
-		c.setStall(g, nil)
+		c.endStall(g)
 		h.Tell()
 		log.Info("guest is no longer stopped by a disk error", "status", status.String(), "stood-still", time.Since(s.since).Round(time.Millisecond))
 	case s == nil:
@@ -162,10 +162,24 @@ func (c *Cluster) stallOf(g *Guest) *stall {
 	return g.stall
 }
 
+// setStall records the disk error that has stopped a guest. It does nothing if the guest has ended
+// or was set aside while its monitor was being asked.
 func (c *Cluster) setStall(g *Guest, s *stall) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	g.stall = s
+	if g.state.allows(stalled) {
+		c.move(g, stalled)
+		g.stall = s
+	}
+}
+
+// endStall makes a guest healthy if it is still stalled.
+func (c *Cluster) endStall(g *Guest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g.state == stalled {
+		c.move(g, healthy)
+	}
 }
 
 // StallReason returns, in words, which disk error has stopped a guest.

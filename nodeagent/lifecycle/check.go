@@ -113,7 +113,7 @@ func (k *Keeper) freedBy(name string) (f freed, err error) {
 		return f, nil
 	}
 	f.memory = uint64(c.Memory())
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
+	for _, g := range c.All() {
 		err := filepath.WalkDir(k.Host.MemoryPath(name, g.Spec.Name), func(path string, d fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil // the guest has ended meanwhile, or was adopted

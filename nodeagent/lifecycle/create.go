@@ -191,7 +191,7 @@ func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest
 	if err != nil {
 		return err
 	}
-	c.SetRunning(false)
+	c.Reset()
 	if err := k.Wire.JoinCluster(c, req.Epoch); err != nil {
 		return err
 	}

@@ -40,9 +40,9 @@ func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) err
 	if err := c.Update(func(rec *journal.Cluster) { rec.Released = false }); err != nil {
 		return err
 	}
-	c.SetRunning(false)
+	c.Reset()
 	var errs []error
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
+	for _, g := range c.All() {
 		if err := k.destroyGuest(ctx, c, g); err != nil {
 			errs = append(errs, fmt.Errorf("destroy guest %s: %w", g.Spec.Name, err))
 		}
@@ -59,18 +59,13 @@ func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) err
 // Preconditions: the caller has the cluster's turn.
 func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Guest) error {
 	g.Unwatch()
-	c.SetAside(g, api.GuestState_GUEST_STATE_UNKNOWN)
+	c.SetAside(g)
 	g.CloseTool()
-	if g.Machine == nil && g.Process != nil {
-		m, err := attach(ctx, *g.Process)
-		if err != nil && !errors.Is(err, vmm.ErrGone) {
-			return fmt.Errorf("find machine: %w", err)
-		}
-		if err == nil {
-			g.Machine = m
-		}
-	}
-	if g.Machine != nil {
+	switch err := g.Attach(ctx); {
+	case errors.Is(err, vmm.ErrGone):
+	case err != nil:
+		return err
+	default:
 		if err := ownerOf(g.Spec).end(ctx, g.Machine); err != nil {
 			return err
 		}
@@ -85,10 +80,7 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 		return err
 	}
 	c.Forget(g)
-	if g.Machine != nil {
-		return g.Machine.Detach()
-	}
-	return nil
+	return g.Detach()
 }
 
 // EndOlder destroys the guests of a cluster whose incarnation began before the epoch in the order.
@@ -102,7 +94,7 @@ func (k *Keeper) EndOlder(ctx context.Context, s *api.SupersededIncarnation) err
 		return err
 	}
 	defer leave()
-	guests := append(c.Guests(), c.Leftovers()...)
+	guests := c.All()
 	older := 0
 	for _, g := range guests {
 		if g.Epoch < s.BeforeEpoch {

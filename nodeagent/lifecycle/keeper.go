@@ -62,12 +62,10 @@ func (k *Keeper) Leave(ctx context.Context, c *guest.Cluster, destroy bool) erro
 // detach closes the connections to a cluster's guests, which keep running.
 func detach(c *guest.Cluster) error {
 	var errs []error
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
+	for _, g := range c.All() {
 		g.Unwatch()
 		g.CloseTool()
-		if g.Machine != nil {
-			errs = append(errs, g.Machine.Detach())
-		}
+		errs = append(errs, g.Detach())
 	}
 	return errors.Join(errs...)
 }

@@ -115,9 +115,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		Cluster: rec.Cluster, Spec: spec, Dir: k.Host.Dir(rec.Cluster, rec.Name), Epoch: cmp.Or(rec.Epoch, c.Record().Epoch), Lacked: rec.Lacked,
 	}
 	g.Boot = guest.BootFiles{Kernel: state.Config.Kernel, Initrd: state.Config.Initrd}
-	if state.PID != 0 {
-		g.Process = &state
-	}
+	g.Process = state
 	log := k.Host.Log.With("cluster", rec.Cluster, "guest", rec.Name)
 	ctx, cancel := context.WithTimeout(ctx, attachBudget)
 	defer cancel()
@@ -132,7 +130,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		}
 		return nil
 	}
-	switch err := k.takeBack(ctx, c, g, rec, state, known); {
+	switch err := k.takeBack(ctx, c, g, rec, known); {
 	case err == nil:
 		k.Host.OpenTool(c, g)
 		c.Complete(g)
@@ -148,37 +146,23 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		k.Host.EndedMeanwhile(c, g, rec, err)
 	default:
 		log.Error("guest cannot be reached", "error", err)
-		c.SetAside(g, api.GuestState_GUEST_STATE_UNKNOWN)
+		c.SetAside(g)
 	}
 	return nil
 }
 
 // takeBack connects to the guest's process. It reconnects those of the guest's NICs to the data
 // plane that are not in known.
-func (k *Keeper) takeBack(ctx context.Context, c *guest.Cluster, g *guest.Guest, rec journal.Guest, state qemu.State, known wire.Known) error {
-	m, err := attach(ctx, state)
-	if err != nil {
-		return fmt.Errorf("find machine: %w", err)
+func (k *Keeper) takeBack(ctx context.Context, c *guest.Cluster, g *guest.Guest, rec journal.Guest, known wire.Known) (err error) {
+	if err := g.Attach(ctx); err != nil {
+		return err
 	}
-	g.Machine, g.Process = m, nil
 	if err := k.Host.Hide(ctx, g, extent.Of(rec.ExcludedMemory...), extent.Of(rec.Zeroed...)); err != nil {
 		return err
 	}
 	g.NICs = wire.FabricCards(g.Spec)
 	g.Injected, err = k.Wire.RejoinGuest(c, g, known)
 	return err
-}
-
-// attach connects to a guest's process. It returns vmm.ErrGone for a guest that never had one.
-func attach(ctx context.Context, state qemu.State) (guest.Machine, error) {
-	if state.PID == 0 {
-		return nil, vmm.ErrGone
-	}
-	m, err := qemu.Attach(ctx, state)
-	if err != nil {
-		return nil, err
-	}
-	return m, nil
 }
 
 // machineState returns the record of a guest's process, or the zero State if the guest never had

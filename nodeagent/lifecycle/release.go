@@ -123,7 +123,7 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	c.SetRunning(true)
+	c.SetRunning()
 	for _, g := range guests {
 		wire.DropRecorded(g)
 	}
