@@ -3,13 +3,19 @@ package nodeagent
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"fermata/imageio/extent"
+	"fermata/imageio/repository"
+	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -148,5 +154,57 @@ func TestCheckGuests_ReadsOnRequest(t *testing.T) {
 	req.ReadData = true
 	if _, err := b.check(req); fault.ClassOf(err) != fault.Corrupt {
 		t.Errorf("check that reads damaged packs: %v, want class corrupt", err)
+	}
+}
+
+// TestCheckGuests_CountsSpace checks two guests that fit one by one, but together only if the space
+// of the cluster's present guest counts as free.
+func TestCheckGuests_CountsSpace(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	const size = vmmtest.ProgramMemory
+	for _, kind := range []string{storage.KindBootFile, storage.KindDiskData, storage.KindMemory} {
+		t.Run(kind, func(t *testing.T) {
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			small := t.TempDir()
+			must(unix.Mount("tmpfs", small, "tmpfs", 0, fmt.Sprint("size=", 2*size)))
+			t.Cleanup(func() { must(unix.Unmount(small, 0)) })
+			b, req := checkBench(t)
+			host, create := b.agent.host, req.Create
+			dir, ofGuest := &host.StateDir, host.Dir
+			if kind == storage.KindMemory {
+				dir, ofGuest = &host.MemoryDir, host.MemoryPath
+			}
+			*dir = small
+
+			repo, err := b.agent.storage.Within(t.Context())
+			must(err)
+			w, err := repo.NewWriter(repository.WriterConfig{Cluster: "c", Epoch: 3, Node: "n1"})
+			must(err)
+			ones := bytes.NewReader(bytes.Repeat([]byte{1}, size))
+			stored, err := w.PutImage(t.Context(), repository.SectionOf(ones, 0, size, extent.Of(extent.Extent{Len: size})), repository.PutOptions{})
+			must(err)
+			result, err := w.Finish(t.Context())
+			must(err)
+			first := create.Images[0]
+			first.Objects = []*api.ImageObject{storage.Find(first, storage.KindDevices, storage.KindDevices), storage.ObjectOf(kind, "ones", stored.Ref)}
+			spec, image := proto.Clone(create.Guests[0]).(*api.GuestSpec), proto.Clone(first).(*api.GuestImage)
+			spec.Name, image.Guest = "g2", "g2"
+			create.Guests, create.Images, create.Packs = append(create.Guests, spec), append(create.Images, image), append(create.Packs, result.Packs...)
+
+			file, own := filepath.Join(small, "file"), ofGuest("c", "g1")
+			must(os.WriteFile(file, []byte{1}, 0o600))
+			if checked, err := b.check(req); checked || fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), small) {
+				t.Errorf("one page is missing: checked %t, %v, want class no-space and %s", checked, err, small)
+			}
+			must(errors.Join(os.MkdirAll(own, 0o700), os.Rename(file, filepath.Join(own, "file"))))
+			if checked, err := b.check(req); !checked || err != nil {
+				t.Errorf("the present guest frees that page: checked %t, %v", checked, err)
+			}
+		})
 	}
 }

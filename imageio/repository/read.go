@@ -151,6 +151,22 @@ func (rd *Reader) ReadBytes(ctx context.Context, ref Ref, max int64) ([]byte, er
 	return b, nil
 }
 
+// ReadHead returns the first n bytes of an image, or the whole image if it is shorter.
+func (rd *Reader) ReadHead(ctx context.Context, ref Ref, n int64) ([]byte, error) {
+	n = max(min(n, ref.Size), 0)
+	b := make(bytesAt, n)
+	err := rd.objects.Pages(ctx, ref, func(wants []tree.Want, _, _ int64) error {
+		wants = slices.DeleteFunc(wants, func(w tree.Want) bool { return w.Tag*object.PageBytes >= n })
+		return rd.objects.Fetch(ctx, wants, func(run []byte, batch []tree.Want) error {
+			return writePages(b, n, run, batch, &progress{})
+		})
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read image %s: %w", ref, err)
+	}
+	return b, nil
+}
+
 // bytesAt is a destination in memory.
 type bytesAt []byte
 

@@ -2,7 +2,7 @@ package hostfile
 
 import (
 	"fmt"
-	"os"
+	"io"
 	"path/filepath"
 
 	"fermata/protocol/api"
@@ -51,12 +51,7 @@ func LimitOverlay(d qemu.Disk) error {
 // CheckOverlay refuses the file of an overlay from a checkpoint unless its backing file is the base
 // image in the specification. Somebody may have changed the overlay in the repository, so its header
 // is not trusted.
-func CheckOverlay(path string, spec *api.DiskSpec) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
+func CheckOverlay(f io.ReaderAt, spec *api.DiskSpec) error {
 	h, err := readHeader(f)
 	if err != nil {
 		return fault.Wrap(fault.Corrupt, err, "overlay in the checkpoint")

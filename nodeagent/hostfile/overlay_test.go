@@ -1,6 +1,7 @@
 package hostfile
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"strings"
@@ -34,7 +35,11 @@ func TestCheckOverlay_BelievesNoHeader(t *testing.T) {
 		external: outside,
 		raw:      "invalid qcow2 header",
 	} {
-		err := CheckOverlay(path, &api.DiskSpec{Name: "d", Path: base, Format: "raw"})
+		file, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = CheckOverlay(bytes.NewReader(file), &api.DiskSpec{Name: "d", Path: base, Format: "raw"})
 		if says == "" && err != nil || says != "" && (fault.ClassOf(err) != fault.Corrupt || !strings.Contains(err.Error(), says)) {
 			t.Errorf("%s: %v, want class corrupt and %q", filepath.Base(path), err, says)
 		}

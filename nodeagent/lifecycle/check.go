@@ -1,17 +1,18 @@
 package lifecycle
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
+	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
@@ -19,6 +20,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm"
+	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu"
 )
 
@@ -27,9 +29,9 @@ import (
 // not wait for the cluster's turn and may run concurrently with any other call.
 //
 // It finds every problem that can be found without starting QEMU: guests that do not fit into the
-// node's memory, machines that this QEMU does not support or that differ from the checkpoint's,
-// missing files and bridges, and missing pages. With read_data it also reads all pages, which
-// reveals damaged ones.
+// node's memory or file systems, machines that this QEMU does not support or that differ from the
+// checkpoint's, missing files and bridges, and missing pages. With read_data it also reads all
+// pages, which reveals damaged ones.
 func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report func(*api.CheckGuestsUpdate) error) error {
 	create := req.GetCreate()
 	if err := errors.Join(guest.CheckName("cluster", create.GetCluster()), checkCreate(create)); err != nil {
@@ -37,15 +39,15 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	}
 	report, stop := withLifeSigns(report)
 	defer stop()
-	freed, err := k.freedBy(create.Cluster)
+	space, err := k.spaceFor(create.Cluster)
 	if err != nil {
 		return err
 	}
-	errs := []error{k.checkRoom(create, freed), k.checkBridges(create)}
+	errs := []error{k.checkRoom(create), k.checkBridges(create)}
 	reader, err := k.openImages(ctx, create)
 	errs = append(errs, err)
 	for i, spec := range create.Guests {
-		check := &guestCheck{keeper: k, cluster: create.Cluster, spec: spec, reader: reader, freed: freed.memoryFiles}
+		check := &guestCheck{keeper: k, cluster: create.Cluster, spec: spec, reader: reader, space: space}
 		if len(create.Images) > 0 {
 			check.image = create.Images[i]
 		}
@@ -57,9 +59,12 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		return err
 	}
 	if reader != nil {
-		if err := checkImages(ctx, reader, req, report); err != nil {
+		if err := checkImages(ctx, reader, req, space, report); err != nil {
 			return err
 		}
+	}
+	if err := space.check(k.Host.Node); err != nil {
+		return err
 	}
 	return report(&api.CheckGuestsUpdate{Checked: true})
 }
@@ -101,44 +106,13 @@ func withLifeSigns(report func(*api.CheckGuestsUpdate) error) (serial func(*api.
 	}
 }
 
-// freed is the memory that becomes free when a cluster's guests end, in bytes.
-type freed struct {
-	memory      uint64 // their size, as it counts towards the node's memory for guests
-	memoryFiles uint64 // space that their memory files take in MemoryDir
-}
-
-func (k *Keeper) freedBy(name string) (f freed, err error) {
-	c := k.Host.Cluster(name)
-	if c == nil {
-		return f, nil
-	}
-	f.memory = uint64(c.Memory())
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
-		err := filepath.WalkDir(k.Host.MemoryPath(name, g.Spec.Name), func(path string, d fs.DirEntry, err error) error {
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // the guest has ended meanwhile, or was adopted
-			}
-			if err != nil || !d.Type().IsRegular() {
-				return err
-			}
-			var st unix.Stat_t
-			if err := unix.Stat(path, &st); err != nil && !errors.Is(err, unix.ENOENT) {
-				return err
-			}
-			f.memoryFiles += uint64(st.Blocks) * 512 // the unit of st_blocks (inode(7))
-			return nil
-		})
-		if err != nil {
-			return f, fmt.Errorf("measure memory of guest %s: %w", g.Spec.Name, err)
-		}
-	}
-	return f, nil
-}
-
 // checkRoom refuses guests that do not fit into the node's memory even when the cluster's present
 // guests are gone.
-func (k *Keeper) checkRoom(req *api.CreateGuestsRequest, f freed) error {
-	left := uint64(max(k.Host.MemoryFree(), 0)) + f.memory
+func (k *Keeper) checkRoom(req *api.CreateGuestsRequest) error {
+	left := uint64(max(k.Host.MemoryFree(), 0))
+	if c := k.Host.Cluster(req.Cluster); c != nil {
+		left += uint64(c.Memory())
+	}
 	for _, spec := range req.Guests {
 		if spec.MemoryBytes > left {
 			return k.noRoom(req.Cluster, spec, left)
@@ -181,13 +155,14 @@ type guestCheck struct {
 	spec    *api.GuestSpec
 	image   *api.GuestImage    // nil if the guest boots afresh
 	reader  *repository.Reader // of image; nil if the guest boots afresh or the packs cannot be opened
-	freed   uint64             // size of the memory files that will be gone by then, in bytes
+	space   *space             // counts what the guest needs
 }
 
 func (c *guestCheck) run(ctx context.Context) error {
 	if c.spec.Adopt != "" {
 		return c.adopted(ctx)
 	}
+	c.space.addGuest(c.spec)
 	errs := []error{c.bootFiles(), c.disks(ctx)}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
@@ -203,7 +178,7 @@ func (c *guestCheck) bootFiles() error {
 	var errs []error
 	for _, path := range []string{c.spec.Kernel, c.spec.Initrd} {
 		if path != "" {
-			errs = append(errs, c.readable(path))
+			errs = append(errs, c.bootFile(path))
 		}
 	}
 	return errors.Join(errs...)
@@ -229,7 +204,7 @@ func (c *guestCheck) disks(ctx context.Context) error {
 // overlay checks that the overlay of a disk can be created and fits into its quota.
 func (c *guestCheck) overlay(ctx context.Context, d *api.DiskSpec, base *qemu.Image) error {
 	if file := storage.Find(c.image, storage.KindDisk, d.Name); file != nil {
-		return hostfile.CheckQuota(file.SizeBytes, d.QuotaBytes)
+		return c.overlayFile(ctx, d, file)
 	}
 	if c.image != nil && c.reader == nil {
 		return nil // Check reports why
@@ -238,16 +213,39 @@ func (c *guestCheck) overlay(ctx context.Context, d *api.DiskSpec, base *qemu.Im
 	if err != nil {
 		return err
 	}
+	c.space.state.needed.Add(layout.TableBytes())
 	return hostfile.CheckQuota(uint64(layout.Bytes()), d.QuotaBytes)
 }
 
-// readable returns an error if a file cannot be opened.
-func (c *guestCheck) readable(path string) error {
+// overlayFile checks an overlay that the image holds as a file.
+func (c *guestCheck) overlayFile(ctx context.Context, d *api.DiskSpec, file *api.ImageObject) error {
+	if err := hostfile.CheckQuota(file.SizeBytes, d.QuotaBytes); err != nil || c.reader == nil {
+		return err
+	}
+	ref, err := storage.RefOf(file)
+	if err != nil {
+		return err
+	}
+	head, err := c.reader.ReadHead(ctx, ref, qcow2.MaxHeaderBytes)
+	if err != nil {
+		return err
+	}
+	return hostfile.CheckOverlay(bytes.NewReader(head), d)
+}
+
+// bootFile checks that a file can be opened, and counts the space for the guest's copy.
+func (c *guestCheck) bootFile(path string) error {
 	f, err := c.keeper.Rules.Open(path)
 	if err != nil {
 		return err
 	}
-	return f.Close()
+	defer f.Close()
+	fi, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	c.space.state.needed.Add(fi.Size())
+	return nil
 }
 
 // machine compares the machine that would be created with the one in the image.
@@ -270,7 +268,7 @@ func (c *guestCheck) machine(ctx context.Context) error {
 	}
 	cfg := k.machineConfig(g, disks, cards, k.Host.MemoryPath(c.cluster, c.spec.Name))
 	if c.image == nil {
-		_, err := cfg.Preview(ctx, c.freed)
+		_, err := cfg.Preview(ctx, c.space.memory.freed)
 		return previewFault(err)
 	}
 	was, err := savedMachine(c.image)
@@ -278,7 +276,7 @@ func (c *guestCheck) machine(ctx context.Context) error {
 		return err
 	}
 	cfg.PanicDevice = was.HasPanicDevice()
-	is, err := cfg.Preview(ctx, c.freed)
+	is, err := cfg.Preview(ctx, c.space.memory.freed)
 	if err != nil {
 		return previewFault(err)
 	}
@@ -327,8 +325,9 @@ func (c *guestCheck) adoptedStatus(ctx context.Context) (vmm.Status, error) {
 	return qemu.AskStatus(ctx, c.spec.Adopt)
 }
 
-// checkImages checks that the packs contain everything that the images need.
-func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckGuestsRequest, report func(*api.CheckGuestsUpdate) error) error {
+// checkImages checks that the packs contain everything that the images need, and adds their
+// data to space.
+func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckGuestsRequest, space *space, report func(*api.CheckGuestsUpdate) error) error {
 	var total uint64
 	for _, image := range req.Create.Images {
 		for _, o := range image.GetObjects() {
@@ -342,12 +341,14 @@ func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckG
 		updates.send(&api.CreateGuestsUpdate{DoneBytes: done, TotalBytes: total})
 	})
 	g, gctx := errgroup.WithContext(ctx)
-	for _, image := range req.Create.Images {
+	for i, image := range req.Create.Images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {
-				if err := checkObject(gctx, reader, o, req.ReadData, done.Piece()); err != nil {
+				nonZero, err := checkObject(gctx, reader, o, req.ReadData, done.Piece())
+				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}
+				space.addObject(req.Create.Guests[i], o.Kind, nonZero)
 			}
 			return nil
 		})
@@ -355,23 +356,29 @@ func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckG
 	return errors.Join(g.Wait(), updates.err())
 }
 
-func checkObject(ctx context.Context, reader *repository.Reader, o *api.ImageObject, read bool, done func(int64)) error {
+// checkObject returns how many bytes a restore of the object writes. It omits pages of zeros.
+func checkObject(ctx context.Context, reader *repository.Reader, o *api.ImageObject, read bool, done func(int64)) (nonZero int64, err error) {
 	ref, err := storage.RefOf(o)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	if read {
-		return reader.ReadImage(ctx, ref, nowhere{}, repository.ReadOptions{Progress: done})
+		var written counter
+		err := reader.ReadImage(ctx, ref, &written, repository.ReadOptions{Progress: done})
+		return written.Load(), err
 	}
-	if _, err := reader.UniquePages(ctx, []repository.Ref{ref}); err != nil {
-		return err
+	if err := reader.NonZero(ctx, ref, func(page extent.Extent) { nonZero += page.Len }); err != nil {
+		return 0, err
 	}
 	done(ref.Size)
-	return nil
+	return nonZero, nil
 }
 
-// nowhere discards data that is read only to verify it.
-type nowhere struct{}
+// counter counts and discards the bytes that are written to it.
+type counter struct{ atomic.Int64 }
 
 // WriteAt implements io.WriterAt.
-func (nowhere) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
+func (c *counter) WriteAt(p []byte, _ int64) (int, error) {
+	c.Add(int64(len(p)))
+	return len(p), nil
+}

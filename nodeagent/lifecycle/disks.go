@@ -45,9 +45,7 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	}
 	d.Backing = base
 	if file := storage.Find(b.image, storage.KindDisk, spec.Name); file != nil {
-		if err = b.readFile(ctx, file, d.Path); err == nil {
-			err = hostfile.CheckOverlay(d.Path, spec)
-		}
+		err = b.readFile(ctx, file, d.Path)
 	} else {
 		err = b.createOverlay(ctx, d.Path, spec, base)
 	}
@@ -55,6 +53,9 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 		return d, err
 	}
 	if d.File, err = os.OpenFile(d.Path, os.O_RDWR|unix.O_NOFOLLOW, 0); err != nil {
+		return d, err
+	}
+	if err := hostfile.CheckOverlay(d.File, spec); err != nil {
 		return d, err
 	}
 	return d, hostfile.LimitOverlay(d)

@@ -73,7 +73,7 @@ func (r *diskRig) store(images map[string]repository.Source) (*builder, *guestCh
 	}
 	g := &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Disks: []*api.DiskSpec{r.spec}}, Dir: r.TempDir()}
 	return &builder{keeper: r.keeper, guest: g, image: saved, reader: reader, updates: newReporter(nil)},
-		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader}
+		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader, space: &space{state: &fileSystem{}}}
 }
 
 // restore restores the disk after a check, and returns what QEMU reads from it and the path of the
@@ -175,6 +175,7 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 		"fits":       {map[string]repository.Source{storage.KindDiskData: data, storage.KindDiskMap: bitmap}, needed, fault.None, ""},
 		"quota":      {map[string]repository.Source{storage.KindDiskData: data, storage.KindDiskMap: bitmap}, needed - 512, fault.Invalid, "more than its quota"},
 		"file":       {map[string]repository.Source{storage.KindDisk: sourceOf(now, extent.Set{})}, 4096, fault.Invalid, "more than its quota"},
+		"no header":  {map[string]repository.Source{storage.KindDisk: data}, 0, fault.Corrupt, "invalid qcow2 header"},
 		"no map":     {map[string]repository.Source{storage.KindDiskData: data}, 0, fault.Corrupt, "does not contain this disk"},
 		"no disk":    {nil, 0, fault.Corrupt, "does not contain this disk"},
 		"other size": {map[string]repository.Source{storage.KindDiskData: sourceOf(now[:4096], extent.Set{}), storage.KindDiskMap: bitmap}, 0, fault.Mismatch, "had 4096 bytes"},
@@ -192,6 +193,45 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 		}
 		if name != "file" && fault.ClassOf(err) != c.class { // what is not an overlay is refused first
 			t.Errorf("%s: restored with error %v, want class %s", name, err, c.class)
+		}
+	}
+}
+
+// TestSpace_CountsWhatARestoreWrites checks a disk whose overlay has holes. They must not count, or
+// the check would refuse a disk that fits.
+func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
+	const size = 8 << 20
+	now := make([]byte, size)
+	for off := 0; off < size; off += clusterBytes {
+		now[off] = 1
+	}
+	whole := extent.Of(extent.Extent{Len: size})
+	r := newDiskRig(t, now)
+	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
+		b, check := r.store(images)
+		req := &api.CheckGuestsRequest{ReadData: read, Create: &api.CreateGuestsRequest{Guests: []*api.GuestSpec{check.spec}, Images: []*api.GuestImage{check.image}}}
+		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, req, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
+			t.Fatal(err)
+		}
+		return b, check.space.state.needed.Load()
+	}
+	const data, tables = size / clusterBytes * 4096, 5
+	for _, read := range []bool{false, true} {
+		b, got := needed(map[string]repository.Source{storage.KindDiskData: sourceOf(now, whole), storage.KindDiskMap: storage.DiskMap(whole, size)}, read)
+		if want := int64(data + tables*clusterBytes); got != want {
+			t.Errorf("content (read data %t): counted %d bytes, want %d", read, got, want)
+		}
+		disks, err := b.placeDisks(t.Context())
+		if err := errors.Join(err, hostfile.CloseDisks(disks)); err != nil {
+			t.Fatal(err)
+		}
+		file, err := os.ReadFile(disks[0].Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, got = needed(map[string]repository.Source{storage.KindDisk: sourceOf(file, extent.Of(extent.Extent{Len: int64(len(file))}))}, read)
+		if want := int64(data + tables*4096); got != want { // only the first page of each table has entries
+			t.Errorf("file (read data %t): counted %d bytes, want %d", read, got, want)
 		}
 	}
 }

@@ -67,6 +67,9 @@ const (
 	extensionEncryption    = 0x0537be77
 )
 
+// MaxHeaderBytes is how far into a file Read reads at most.
+const MaxHeaderBytes = 1 << maxClusterBits
+
 // Read decodes the header at the beginning of r. It reads at most one cluster. The
 // error wraps ErrCorrupt if the header is invalid.
 func Read(r io.ReaderAt) (Header, error) {

@@ -98,6 +98,9 @@ func (l *Layout) hasTable(i int64) bool {
 // Bytes returns the size of the file, including holes.
 func (l *Layout) Bytes() int64 { return l.end * ClusterBytes }
 
+// TableBytes returns how many bytes WriteTables writes.
+func (l *Layout) TableBytes() int64 { return l.data * ClusterBytes }
+
 // WriteTables writes everything but the data to an empty file, and extends it to its size.
 func (l *Layout) WriteTables(f *os.File) error {
 	if err := f.Truncate(l.Bytes()); err != nil {

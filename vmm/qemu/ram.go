@@ -3,6 +3,7 @@ package qemu
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -51,20 +52,27 @@ func fitForRAM(c Config, fs unix.Statfs_t, freed uint64) error {
 	default:
 		return fmt.Errorf("%w: its file system is neither tmpfs nor hugetlbfs (type %#x)", vmm.ErrUnfitMemory, fs.Type)
 	}
-	free := fs.Bavail * uint64(fs.Bsize)
-	if fs.Blocks == 0 { // limited only by the host's memory (tmpfs(5), hugetlbfs_statfs in fs/hugetlbfs/inode.c)
-		if fs.Type == unix.TMPFS_MAGIC {
-			return nil
-		}
-		var err error
-		if free, err = freeHugePages(uint64(fs.Bsize)); err != nil {
-			return err
-		}
+	free, err := FreeRAM(fs)
+	if err != nil {
+		return err
 	}
 	if free+freed < c.MemoryBytes {
 		return fmt.Errorf("%w: %d bytes wanted, %d free", vmm.ErrNoSpace, c.MemoryBytes, free+freed)
 	}
 	return nil
+}
+
+// FreeRAM returns the free space of a tmpfs or hugetlbfs in bytes, or math.MaxInt64 for a tmpfs
+// without a limit.
+func FreeRAM(fs unix.Statfs_t) (uint64, error) {
+	switch {
+	case fs.Blocks != 0: // else limited only by the host's memory (tmpfs(5), hugetlbfs_statfs in fs/hugetlbfs/inode.c)
+		return fs.Bavail * uint64(fs.Bsize), nil
+	case fs.Type == unix.TMPFS_MAGIC:
+		return math.MaxInt64, nil
+	default:
+		return freeHugePages(uint64(fs.Bsize))
+	}
 }
 
 // freeHugePages returns how many bytes are available in huge pages of the given size,
