@@ -111,14 +111,15 @@ func (a *Agent) assemble(p parts) {
 	if a.cfg.NoPacing {
 		background = pacer.Off()
 	}
-	images := hostfile.NewImages(rules, p.journal, background.Beside)
+	files := hostfile.NewFiles(rules, hostfile.AnswerBudget)
+	images := hostfile.NewImages(files, p.journal, background.Beside)
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
 		DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
 	a.keeper = lifecycle.New(lifecycle.Config{
-		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Rules: rules, Images: images,
+		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail,
 	})
 }

@@ -46,6 +46,13 @@ func (b *Bounds) Within(ctx context.Context, fsys FS, limit time.Duration) FS {
 	return &bounded{ctx: ctx, bounds: b, fs: fsys, limit: limit}
 }
 
+// Call runs an operation that FS does not offer, with the bounds of Within. what and
+// name describe it in errors. If op succeeds after it was abandoned, undo gets its
+// result; undo may be nil. After an error, op may still use the memory that it was given.
+func Call[T any](ctx context.Context, b *Bounds, limit time.Duration, what, name string, op func() (T, error), undo func(T)) (T, error) {
+	return await(&bounded{ctx: ctx, bounds: b, limit: limit}, what, name, op, undo)
+}
+
 type bounded struct {
 	ctx    context.Context // of the caller of Within
 	bounds *Bounds

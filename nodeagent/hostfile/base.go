@@ -3,7 +3,6 @@ package hostfile
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -19,14 +18,14 @@ import (
 //
 // Concurrency: safe for use by several goroutines.
 type Images struct {
-	rules   Rules
+	files   *Files
 	journal *journal.Journal
 	digests *digests
 }
 
-// NewImages returns an Images. pace runs the reading of a piece of a file when processors are free.
-func NewImages(rules Rules, j *journal.Journal, pace func(work func() error) error) *Images {
-	return &Images{rules: rules, journal: j, digests: newDigests(j, pace)}
+// NewImages returns an Images. pace runs the hashing of a piece of a file when processors are free.
+func NewImages(files *Files, j *journal.Journal, pace func(work func() error) error) *Images {
+	return &Images{files: files, journal: j, digests: newDigests(files, j, pace)}
 }
 
 // Bases describes the base images of a guest's disks as they were when the guest was created.
@@ -57,16 +56,17 @@ func (b *Bases) Known() bool {
 func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*api.BaseFile) ([]*api.BaseFile, error) {
 	var files []*api.BaseFile
 	for _, d := range disks {
-		chain, err := OpenChain(m.rules, d.Path, qemu.DiskFormat(d.Format))
+		chain, err := m.files.OpenChain(ctx, d.Path, qemu.DiskFormat(d.Format))
 		if err == nil && then != nil {
-			err = sameSizes(ofDisk(d.Name, then), chain, creation)
+			err = m.sameSizes(ctx, ofDisk(d.Name, then), chain, creation)
 		}
 		if err == nil {
 			var of []*api.BaseFile
 			of, err = m.identifyChain(ctx, d.Name, chain)
 			files = append(files, of...)
 		}
-		if err := errors.Join(err, CloseDisks([]qemu.Disk{{Backing: chain}})); err != nil {
+		m.files.CloseChain(chain)
+		if err != nil {
 			return nil, fmt.Errorf("disk %s: %w", d.Name, err)
 		}
 	}
@@ -78,7 +78,7 @@ func (m *Images) identifyChain(ctx context.Context, disk string, chain *qemu.Ima
 	for b := chain; b != nil; b = b.Backing {
 		d, err := m.digests.of(ctx, b.File)
 		if err != nil {
-			return nil, fmt.Errorf("identify %s: %w", b.Path, err)
+			return nil, fmt.Errorf("identify base image: %w", err)
 		}
 		sum, err := hex.DecodeString(d.SHA256)
 		if err != nil {
@@ -126,7 +126,7 @@ func (m *Images) Check(ctx context.Context, image *api.GuestImage, disk string, 
 	if len(then) == 0 {
 		return nil
 	}
-	if err := sameSizes(then, chain, checkpoint); err != nil {
+	if err := m.sameSizes(ctx, then, chain, checkpoint); err != nil {
 		return err
 	}
 	now, err := m.identifyChain(ctx, disk, chain)
@@ -154,18 +154,18 @@ const (
 
 // sameSizes returns an error if the sizes of a disk's base images have changed since an event. This
 // needs no reading, which may take long.
-func sameSizes(then []*api.BaseFile, chain *qemu.Image, since string) error {
+func (m *Images) sameSizes(ctx context.Context, then []*api.BaseFile, chain *qemu.Image, since string) error {
 	for _, was := range then {
 		if chain == nil {
 			return fault.New(fault.Mismatch, "base image %s is missing, which the disk had when %s", was.GetPath(), since)
 		}
-		fi, err := chain.File.Stat()
+		st, err := m.files.stat(ctx, chain.File)
 		if err != nil {
 			return err
 		}
-		if uint64(fi.Size()) != was.GetSizeBytes() {
+		if uint64(st.Size) != was.GetSizeBytes() {
 			return fault.New(fault.Mismatch, "base image %s has %d bytes, but had %d when %s (%s); put that file back",
-				chain.Path, fi.Size(), was.GetSizeBytes(), since, baseText(was))
+				chain.Path, st.Size, was.GetSizeBytes(), since, baseText(was))
 		}
 		chain = chain.Backing
 	}

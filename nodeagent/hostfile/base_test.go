@@ -35,7 +35,7 @@ func TestDigests_ReadAFileOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "base.img")
 	reads := 0
 	fresh := func() *digests {
-		d := newDigests(j, func(work func() error) error {
+		d := newDigests(NewFiles(Rules{}, AnswerBudget), j, func(work func() error) error {
 			reads++
 			return work()
 		})
@@ -102,7 +102,7 @@ func TestImages_OtherContentIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	reads := 0
-	images := NewImages(Rules{Allowed: []string{"/"}}, j, func(work func() error) error {
+	images := NewImages(NewFiles(Rules{Allowed: []string{"/"}}, AnswerBudget), j, func(work func() error) error {
 		reads++
 		return work()
 	})
@@ -129,11 +129,11 @@ func TestImages_OtherContentIsRefused(t *testing.T) {
 	}
 	image := &api.GuestImage{Guest: "g1", Files: files}
 	check := func() error {
-		chain, err := OpenChain(images.rules, top, qemu.QCOW2)
+		chain, err := images.files.OpenChain(t.Context(), top, qemu.QCOW2)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer CloseDisks([]qemu.Disk{{Backing: chain}})
+		defer images.files.CloseChain(chain)
 		return images.Check(t.Context(), image, "root", chain)
 	}
 	if err := check(); err != nil {

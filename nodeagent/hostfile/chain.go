@@ -1,9 +1,8 @@
 package hostfile
 
 import (
-	"errors"
+	"context"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -17,26 +16,30 @@ import (
 // given: if the format were guessed from the content, whoever wrote the content could choose it.
 //
 // On error it returns the images that it has opened, and the caller must close them too.
-func OpenChain(rules Rules, path string, format qemu.DiskFormat) (*qemu.Image, error) {
+func (f *Files) OpenChain(ctx context.Context, path string, format qemu.DiskFormat) (*qemu.Image, error) {
 	var top *qemu.Image
 	next := &top
 	for depth := 0; ; depth++ {
 		if depth > qemu.MaxBacking {
 			return top, fault.New(fault.Invalid, "%s: more than %d images in the chain of backing files", path, qemu.MaxBacking)
 		}
-		f, err := rules.Open(path)
+		file, err := f.open(ctx, path)
 		if err != nil {
 			return top, err
 		}
-		image := &qemu.Image{Path: path, Format: format, File: f}
+		image := &qemu.Image{Path: path, Format: format, File: file}
 		*next, next = image, &image.Backing
 		if format != qemu.QCOW2 {
 			return top, nil
 		}
-		h, err := readHeader(f)
+		h, err := call(ctx, f, "read", path, func() (qcow2.Header, error) {
+			h, err := readHeader(file)
+			return h, fault.Wrap(fault.Invalid, err, "%s", image.Path)
+		}, nil)
 		if err != nil {
-			return top, fault.Wrap(fault.Invalid, err, "%s", path)
+			return top, err
 		}
+		image.Header = &h
 		if h.Backing == "" {
 			return top, nil
 		}
@@ -72,31 +75,27 @@ func readHeader(r io.ReaderAt) (qcow2.Header, error) {
 }
 
 // imageSize returns the size of the disk that an image contains, in bytes.
-func imageSize(base *qemu.Image) (uint64, error) {
+func (f *Files) imageSize(ctx context.Context, base *qemu.Image) (uint64, error) {
 	if base.Format == qemu.QCOW2 {
-		h, err := readHeader(base.File)
-		return h.Size, err
+		return base.Header.Size, nil
 	}
-	fi, err := base.File.Stat()
-	if err != nil {
-		return 0, err
+	st, err := f.stat(ctx, base.File)
+	return uint64(st.Size), err
+}
+
+// CloseChain closes the files that OpenChain has opened.
+func (f *Files) CloseChain(chain *qemu.Image) {
+	for ; chain != nil; chain = chain.Backing {
+		f.close(chain.File)
 	}
-	return uint64(fi.Size()), nil
 }
 
 // CloseDisks closes the files of disks and their backing files. QEMU has its own descriptors.
-func CloseDisks(disks []qemu.Disk) error {
-	var errs []error
-	closeFile := func(f *os.File) {
-		if f != nil {
-			errs = append(errs, f.Close())
-		}
-	}
+func (f *Files) CloseDisks(disks []qemu.Disk) {
 	for _, d := range disks {
-		closeFile(d.File)
-		for b := d.Backing; b != nil; b = b.Backing {
-			closeFile(b.File)
+		if d.File != nil {
+			f.close(d.File)
 		}
+		f.CloseChain(d.Backing)
 	}
-	return errors.Join(errs...)
 }

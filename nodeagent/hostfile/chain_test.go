@@ -31,13 +31,14 @@ func makeImage(t *testing.T, dir, name, format, backing string) string {
 // the next one.
 func TestOpenChain(t *testing.T) {
 	rules, allowed, outside, _ := tree(t)
+	files := NewFiles(rules, AnswerBudget)
 	good := makeImage(t, allowed, "relative.qcow2", "raw", "file")
 	deep := makeImage(t, allowed, "deep.qcow2", "qcow2", good)
-	top, err := OpenChain(rules, deep, qemu.QCOW2)
+	top, err := files.OpenChain(t.Context(), deep, qemu.QCOW2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer CloseDisks([]qemu.Disk{{Backing: top}})
+	defer files.CloseChain(top)
 	if b := top.Backing; b == nil || b.Path != good || b.Backing == nil || b.Backing.Path != filepath.Join(allowed, "file") || b.Backing.Format != qemu.Raw {
 		t.Errorf("backing files of %s: %+v, want %s and the raw file", deep, b, good)
 	}
@@ -60,12 +61,10 @@ func TestOpenChain(t *testing.T) {
 		external: {fault.Invalid, "another file"},
 		nameless: {fault.Invalid, "qemu-img rebase"},
 	} {
-		top, err := OpenChain(rules, path, qemu.QCOW2)
+		top, err := files.OpenChain(t.Context(), path, qemu.QCOW2)
 		if fault.ClassOf(err) != c.class || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want class %s and %q", filepath.Base(path), err, c.class, c.says)
 		}
-		if err := CloseDisks([]qemu.Disk{{Backing: top}}); err != nil {
-			t.Error(err)
-		}
+		files.CloseChain(top)
 	}
 }

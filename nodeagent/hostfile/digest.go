@@ -3,23 +3,15 @@ package hostfile
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"time"
 
 	"golang.org/x/sync/semaphore"
-	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/journal"
 	"fermata/protocol/fault"
-	"fermata/vmm/descriptor"
 )
-
-// digestPiece is how much of a file is read at a time, in bytes. That takes some milliseconds; the
-// pacer can delay the next piece.
-const digestPiece = 4 << 20
 
 // settledAfter is how long ago a file must have changed for its digest to be stored. Timestamps are
 // coarse: a few milliseconds (current_time in fs/inode.c), or a second on network file systems. A
@@ -32,36 +24,37 @@ const settledAfter = 2 * time.Second
 //
 // Concurrency: safe for use by several goroutines.
 type digests struct {
+	files   *Files
 	journal *journal.Journal
 	reading *semaphore.Weighted           // of weight 1; held while a file is read
 	pace    func(work func() error) error // runs a piece of work when processors are free
 	settled time.Duration                 // settledAfter, except in tests
 }
 
-func newDigests(j *journal.Journal, pace func(func() error) error) *digests {
-	return &digests{journal: j, reading: semaphore.NewWeighted(1), pace: pace, settled: settledAfter}
+func newDigests(files *Files, j *journal.Journal, pace func(func() error) error) *digests {
+	return &digests{files: files, journal: j, reading: semaphore.NewWeighted(1), pace: pace, settled: settledAfter}
 }
 
 // of returns the digest and the metadata of an open file. It returns an error of class busy if the
 // file was written to meanwhile. It does not wait for the reading of other files if the digest is
 // stored.
 func (d *digests) of(ctx context.Context, f *os.File) (journal.Digest, error) {
-	if is, known, err := d.remembered(f); known || err != nil {
+	if is, known, err := d.remembered(ctx, f); known || err != nil {
 		return is, err
 	}
 	if err := d.reading.Acquire(ctx, 1); err != nil {
 		return journal.Digest{}, fmt.Errorf("wait to read %s: %w", f.Name(), context.Cause(ctx))
 	}
 	defer d.reading.Release(1)
-	is, known, err := d.remembered(f) // another call may have read it meanwhile
+	is, known, err := d.remembered(ctx, f) // another call may have read it meanwhile
 	if known || err != nil {
 		return is, err
 	}
 	begun := time.Now()
 	if is.SHA256, err = d.read(ctx, f); err != nil {
-		return is, fmt.Errorf("read %s: %w", f.Name(), err)
+		return is, err
 	}
-	again, err := statDigest(f)
+	again, err := d.stat(ctx, f)
 	if again.SHA256 = is.SHA256; err == nil && again != is {
 		err = fault.New(fault.Busy, "%s was written to while it was read", f.Name())
 	}
@@ -76,8 +69,8 @@ func (d *digests) of(ctx context.Context, f *os.File) (journal.Digest, error) {
 
 // remembered returns the metadata of a file. If the file has not changed since its digest was
 // stored, known is true and is contains the digest.
-func (d *digests) remembered(f *os.File) (is journal.Digest, known bool, err error) {
-	if is, err = statDigest(f); err != nil {
+func (d *digests) remembered(ctx context.Context, f *os.File) (is journal.Digest, known bool, err error) {
+	if is, err = d.stat(ctx, f); err != nil {
 		return is, false, err
 	}
 	was, err := d.journal.Digest(is.Device, is.Inode)
@@ -90,34 +83,22 @@ func (d *digests) remembered(f *os.File) (is journal.Digest, known bool, err err
 
 // read returns the SHA-256 of a file as hexadecimal digits.
 func (d *digests) read(ctx context.Context, f *os.File) (string, error) {
-	h, buf := sha256.New(), make([]byte, digestPiece)
-	for offset := int64(0); ; {
-		if ctx.Err() != nil {
-			return "", context.Cause(ctx)
-		}
-		var n int
-		err := d.pace(func() (err error) {
-			n, err = f.ReadAt(buf, offset)
-			h.Write(buf[:n])
+	h := sha256.New()
+	// Only the hashing is paced. The pacer runs one piece of work at a time, so a read that hangs
+	// would delay the checkpoints of other clusters.
+	err := d.files.read(ctx, f, func(piece []byte) error {
+		return d.pace(func() error {
+			_, err := h.Write(piece)
 			return err
 		})
-		offset += int64(n)
-		if errors.Is(err, io.EOF) {
-			return fmt.Sprintf("%x", h.Sum(nil)), nil
-		}
-		if err != nil {
-			return "", err
-		}
-	}
+	})
+	return fmt.Sprintf("%x", h.Sum(nil)), err
 }
 
-// statDigest returns a Digest with the metadata of a file, but without its SHA-256.
-func statDigest(f *os.File) (d journal.Digest, err error) {
-	var st unix.Stat_t
-	if err := descriptor.With(f, func(fd int) error { return unix.Fstat(fd, &st) }); err != nil {
-		return d, fmt.Errorf("stat %s: %w", f.Name(), err)
-	}
+// stat returns a Digest with the metadata of a file, but without its SHA-256.
+func (d *digests) stat(ctx context.Context, f *os.File) (journal.Digest, error) {
+	st, err := d.files.stat(ctx, f)
 	return journal.Digest{
 		Device: st.Dev, Inode: st.Ino, Size: st.Size, ModifiedNS: st.Mtim.Nano(), ChangedNS: st.Ctim.Nano(),
-	}, nil
+	}, err
 }

@@ -1,6 +1,7 @@
 package hostfile
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -16,8 +17,8 @@ func OverlayPath(dir, disk string) string { return filepath.Join(dir, "disk-"+di
 
 // NewOverlay describes the copy-on-write file that receives a guest's writes to a disk, so that the
 // base image is never written. It holds nothing yet.
-func NewOverlay(spec *api.DiskSpec, base *qemu.Image) (qcow2.Overlay, error) {
-	size, err := imageSize(base)
+func (f *Files) NewOverlay(ctx context.Context, spec *api.DiskSpec, base *qemu.Image) (qcow2.Overlay, error) {
+	size, err := f.imageSize(ctx, base)
 	// QEMU rounds the size of a disk up to whole sectors.
 	return qcow2.Overlay{Size: (int64(size) + 511) &^ 511, Backing: spec.Path, BackingFormat: spec.Format}, err
 }

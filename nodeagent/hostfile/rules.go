@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -23,8 +24,8 @@ type Rules struct {
 	Reserved []string // the agent's own directories, which are refused even below Allowed
 }
 
-// Open opens a regular file for reading.
-func (r Rules) Open(path string) (*os.File, error) {
+// open opens a regular file for reading.
+func (r Rules) open(path string) (*os.File, error) {
 	place, err := r.find(path)
 	if err != nil {
 		return nil, err
@@ -34,16 +35,17 @@ func (r Rules) Open(path string) (*os.File, error) {
 		return nil, err
 	}
 	// Open it through the descriptor, so that it is the file that was checked. Opening a regular
-	// file has no side effects.
-	f, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", place.Fd()))
+	// file has no side effects. os.Open would add a file on FUSE to Go's poller, and Close would then
+	// wait for a read that hangs.
+	fd, err := openFD(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY)
 	if err != nil {
 		return nil, fault.Wrap(fault.Invalid, err, "open %s", path)
 	}
-	return f, nil
+	return os.NewFile(uintptr(fd), path), nil
 }
 
-// CheckSocket refuses a path that is not a socket below an allowed directory.
-func (r Rules) CheckSocket(path string) error {
+// checkSocket refuses a path that is not a socket below an allowed directory.
+func (r Rules) checkSocket(path string) error {
 	place, err := r.find(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fault.New(fault.Invalid, "no QEMU listens on %s; start it with -qmp unix:%s,server=on,wait=off", path, path)
@@ -59,7 +61,7 @@ func (r Rules) CheckSocket(path string) error {
 // such a descriptor has no side effects on devices and does not block on pipes. find follows
 // symbolic links and checks their target.
 func (r Rules) find(path string) (*os.File, error) {
-	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
+	fd, err := openFD(path, unix.O_PATH)
 	if err != nil {
 		// Do not reveal whether a file outside the allowed directories exists.
 		if !within(filepath.Clean(path), r.Allowed) {
@@ -98,20 +100,20 @@ func (r Rules) denied(path, real string) error {
 }
 
 // within reports whether path lies below one of dirs. If a directory is a symbolic link, that
-// includes its target.
+// includes its target. Names are compared first, because the file system of another directory may
+// hang.
 func within(path string, dirs []string) bool {
-	for _, dir := range dirs {
-		candidates := []string{filepath.Clean(dir)}
-		if real, err := filepath.EvalSymlinks(dir); err == nil {
-			candidates = append(candidates, real)
-		}
-		for _, d := range candidates {
-			if d == "/" || path == d || strings.HasPrefix(path, d+"/") {
-				return true
-			}
-		}
-	}
-	return false
+	return slices.ContainsFunc(dirs, func(dir string) bool { return under(path, dir) }) ||
+		slices.ContainsFunc(dirs, func(dir string) bool {
+			real, err := filepath.EvalSymlinks(dir)
+			return err == nil && under(path, real)
+		})
+}
+
+// under reports whether path is dir or lies below it, judging by their names.
+func under(path, dir string) bool {
+	dir = filepath.Clean(dir)
+	return dir == "/" || path == dir || strings.HasPrefix(path, dir+"/")
 }
 
 func wantType(f *os.File, path string, want uint32, what string) error {
@@ -123,4 +125,13 @@ func wantType(f *os.File, path string, want uint32, what string) error {
 		return fault.New(fault.Invalid, "%s is not %s", path, what)
 	}
 	return nil
+}
+
+// openFD calls open(2) until no signal interrupts it, which happens on FUSE despite SA_RESTART.
+func openFD(path string, flags int) (int, error) {
+	for {
+		if fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0); !errors.Is(err, unix.EINTR) {
+			return fd, err
+		}
+	}
 }

@@ -62,7 +62,7 @@ func TestRules_Open(t *testing.T) {
 		"device":                    {"/dev/zero", fault.Denied, "allowed_paths"},
 		"password file of the host": {"/etc/shadow", fault.Denied, "allowed_paths"},
 	} {
-		f, err := rules.Open(c.path)
+		f, err := rules.open(c.path)
 		if err == nil {
 			f.Close()
 		}
@@ -80,7 +80,7 @@ func TestRules_AllowedDirectoryIsALink(t *testing.T) {
 	if err := os.Symlink(allowed, link); err != nil {
 		t.Fatal(err)
 	}
-	f, err := Rules{Allowed: []string{link}}.Open(filepath.Join(link, "file"))
+	f, err := Rules{Allowed: []string{link}}.open(filepath.Join(link, "file"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,11 +99,11 @@ func TestRules_CheckSocket(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
-		if err := rules.CheckSocket(path); fault.ClassOf(err) != c.class {
+		if err := rules.checkSocket(path); fault.ClassOf(err) != c.class {
 			t.Errorf("%s: %v, want class %s", name, err, c.class)
 		}
 	}
-	if err := rules.CheckSocket(filepath.Join(allowed, "file")); fault.ClassOf(err) != fault.Invalid {
+	if err := rules.checkSocket(filepath.Join(allowed, "file")); fault.ClassOf(err) != fault.Invalid {
 		t.Errorf("regular file: %v, want class invalid", err)
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -122,7 +121,7 @@ func (b *builder) launch(ctx context.Context) (err error) {
 		return err
 	}
 	disks, err := b.placeDisks(ctx)
-	defer func() { err = errors.Join(err, hostfile.CloseDisks(disks)) }()
+	defer k.Files.CloseDisks(disks)
 	if err != nil {
 		return err
 	}
@@ -198,7 +197,7 @@ func encodeSpec(spec *api.GuestSpec) (json.RawMessage, error) {
 // restored must wait for a saved state.
 func (b *builder) adopt(ctx context.Context) error {
 	g := b.guest
-	if err := b.keeper.Rules.CheckSocket(g.Spec.Adopt); err != nil {
+	if err := b.keeper.Files.CheckSocket(ctx, g.Spec.Adopt); err != nil {
 		return fmt.Errorf("adopt: %w", err)
 	}
 	if err := freshDirectories(g.Dir); err != nil {

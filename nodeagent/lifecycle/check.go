@@ -163,7 +163,7 @@ func (c *guestCheck) run(ctx context.Context) error {
 		return c.adopted(ctx)
 	}
 	c.space.addGuest(c.spec)
-	errs := []error{c.bootFiles(), c.disks(ctx)}
+	errs := []error{c.bootFiles(ctx), c.disks(ctx)}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
 	}
@@ -171,14 +171,14 @@ func (c *guestCheck) run(ctx context.Context) error {
 }
 
 // bootFiles checks that the files for a fresh boot can be opened. An image contains its own.
-func (c *guestCheck) bootFiles() error {
+func (c *guestCheck) bootFiles(ctx context.Context) error {
 	if c.image != nil {
 		return nil
 	}
 	var errs []error
 	for _, path := range []string{c.spec.Kernel, c.spec.Initrd} {
 		if path != "" {
-			errs = append(errs, c.bootFile(path))
+			errs = append(errs, c.bootFile(ctx, path))
 		}
 	}
 	return errors.Join(errs...)
@@ -187,14 +187,15 @@ func (c *guestCheck) bootFiles() error {
 func (c *guestCheck) disks(ctx context.Context) error {
 	var errs []error
 	for _, d := range c.spec.Disks {
-		chain, err := hostfile.OpenChain(c.keeper.Rules, d.Path, qemu.DiskFormat(d.Format))
+		chain, err := c.keeper.Files.OpenChain(ctx, d.Path, qemu.DiskFormat(d.Format))
 		if err == nil {
 			err = c.keeper.Images.Check(ctx, c.image, d.Name, chain)
 		}
 		if err == nil && !d.ReadOnly {
 			err = c.overlay(ctx, d, chain)
 		}
-		if err := errors.Join(err, hostfile.CloseDisks([]qemu.Disk{{Backing: chain}})); err != nil {
+		c.keeper.Files.CloseChain(chain)
+		if err != nil {
 			errs = append(errs, fmt.Errorf("disk %s: %w", d.Name, err))
 		}
 	}
@@ -209,7 +210,7 @@ func (c *guestCheck) overlay(ctx context.Context, d *api.DiskSpec, base *qemu.Im
 	if c.image != nil && c.reader == nil {
 		return nil // Check reports why
 	}
-	layout, err := planOverlay(ctx, c.reader, c.image, d, base)
+	layout, err := c.keeper.planOverlay(ctx, c.reader, c.image, d, base)
 	if err != nil {
 		return err
 	}
@@ -234,18 +235,10 @@ func (c *guestCheck) overlayFile(ctx context.Context, d *api.DiskSpec, file *api
 }
 
 // bootFile checks that a file can be opened, and counts the space for the guest's copy.
-func (c *guestCheck) bootFile(path string) error {
-	f, err := c.keeper.Rules.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	fi, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	c.space.state.needed.Add(fi.Size())
-	return nil
+func (c *guestCheck) bootFile(ctx context.Context, path string) error {
+	size, err := c.keeper.Files.Size(ctx, path)
+	c.space.state.needed.Add(size)
+	return err
 }
 
 // machine compares the machine that would be created with the one in the image.
@@ -301,7 +294,7 @@ func previewFault(err error) error {
 
 // adopted checks whether a QEMU that is to be adopted is in the right state.
 func (c *guestCheck) adopted(ctx context.Context) error {
-	if err := c.keeper.Rules.CheckSocket(c.spec.Adopt); err != nil {
+	if err := c.keeper.Files.CheckSocket(ctx, c.spec.Adopt); err != nil {
 		return err
 	}
 	status, err := c.adoptedStatus(ctx)

@@ -31,7 +31,7 @@ func (b *builder) placeDisks(ctx context.Context) (disks []qemu.Disk, err error)
 }
 
 func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk, error) {
-	base, err := hostfile.OpenChain(b.keeper.Rules, spec.Path, qemu.DiskFormat(spec.Format))
+	base, err := b.keeper.Files.OpenChain(ctx, spec.Path, qemu.DiskFormat(spec.Format))
 	if err == nil {
 		err = b.keeper.Images.Check(ctx, b.image, spec.Name, base)
 	}
@@ -40,7 +40,7 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	}
 	d := diskOf(b.guest, spec)
 	if spec.ReadOnly {
-		d.Backing, d.File = base.Backing, base.File
+		d.Backing, d.File, d.Header = base.Backing, base.File, base.Header
 		return d, nil
 	}
 	d.Backing = base
@@ -75,7 +75,7 @@ func diskOf(g *guest.Guest, spec *api.DiskSpec) qemu.Disk {
 
 // createOverlay creates a disk's overlay. It holds what it held in the image, if there is one.
 func (b *builder) createOverlay(ctx context.Context, path string, spec *api.DiskSpec, base *qemu.Image) error {
-	layout, err := planOverlay(ctx, b.reader, b.image, spec, base)
+	layout, err := b.keeper.planOverlay(ctx, b.reader, b.image, spec, base)
 	if err != nil {
 		return err
 	}
@@ -96,8 +96,8 @@ func (b *builder) createOverlay(ctx context.Context, path string, spec *api.Disk
 }
 
 // planOverlay plans a disk's overlay. image is nil if the guest boots afresh.
-func planOverlay(ctx context.Context, reader *repository.Reader, image *api.GuestImage, spec *api.DiskSpec, base *qemu.Image) (*qcow2.Layout, error) {
-	overlay, err := hostfile.NewOverlay(spec, base)
+func (k *Keeper) planOverlay(ctx context.Context, reader *repository.Reader, image *api.GuestImage, spec *api.DiskSpec, base *qemu.Image) (*qcow2.Layout, error) {
+	overlay, err := k.Files.NewOverlay(ctx, spec, base)
 	if err == nil && image != nil {
 		overlay.Held, overlay.NonZero, err = storage.DiskClusters(ctx, reader, image, spec.Name, overlay.Size)
 	}

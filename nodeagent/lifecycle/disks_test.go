@@ -34,8 +34,8 @@ func newDiskRig(t testing.TB, base []byte) *diskRig {
 	t.Helper()
 	dir := t.TempDir()
 	r := &diskRig{TB: t, keeper: keeperOf(t), spec: &api.DiskSpec{Name: "root", Path: filepath.Join(dir, "base.img"), Format: "raw"}}
-	r.keeper.Rules.Allowed = []string{dir}
-	r.keeper.Images = hostfile.NewImages(r.keeper.Rules, r.keeper.Host.Journal, func(work func() error) error { return work() })
+	r.keeper.Files = hostfile.NewFiles(hostfile.Rules{Allowed: []string{dir}}, hostfile.AnswerBudget)
+	r.keeper.Images = hostfile.NewImages(r.keeper.Files, r.keeper.Host.Journal, func(work func() error) error { return work() })
 	var err error
 	if r.repo, err = repository.Create(t.Context(), repository.Config{Dir: filepath.Join(dir, "repository")}); err == nil {
 		err = os.WriteFile(r.spec.Path, base, 0o600)
@@ -85,9 +85,7 @@ func (r *diskRig) restore(images map[string]repository.Source) (content []byte, 
 		r.Errorf("check: %v", err)
 	}
 	disks, err := b.placeDisks(r.Context())
-	if err := hostfile.CloseDisks(disks); err != nil {
-		r.Error(err)
-	}
+	r.keeper.Files.CloseDisks(disks)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -188,9 +186,7 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 			t.Errorf("%s: check found %v, want class %s and %q", name, found, c.class, c.says)
 		}
 		disks, err := b.placeDisks(t.Context())
-		if err := hostfile.CloseDisks(disks); err != nil {
-			t.Error(err)
-		}
+		r.keeper.Files.CloseDisks(disks)
 		if name != "file" && fault.ClassOf(err) != c.class { // what is not an overlay is refused first
 			t.Errorf("%s: restored with error %v, want class %s", name, err, c.class)
 		}
@@ -222,7 +218,8 @@ func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
 			t.Errorf("content (read data %t): counted %d bytes, want %d", read, got, want)
 		}
 		disks, err := b.placeDisks(t.Context())
-		if err := errors.Join(err, hostfile.CloseDisks(disks)); err != nil {
+		r.keeper.Files.CloseDisks(disks)
+		if err != nil {
 			t.Fatal(err)
 		}
 		file, err := os.ReadFile(disks[0].Path)
@@ -250,7 +247,8 @@ func BenchmarkPlaceDisks(b *testing.B) {
 	content, _ := r.store(map[string]repository.Source{storage.KindDiskData: sourceOf(data, whole), storage.KindDiskMap: storage.DiskMap(whole, size)})
 	place := func(b *testing.B, from *builder) string {
 		disks, err := from.placeDisks(b.Context())
-		if err := errors.Join(err, hostfile.CloseDisks(disks)); err != nil {
+		r.keeper.Files.CloseDisks(disks)
+		if err != nil {
 			b.Fatal(err)
 		}
 		return disks[0].Path

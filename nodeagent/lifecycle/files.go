@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 
@@ -29,7 +28,7 @@ func (b *builder) placeFiles(ctx context.Context) error {
 		case b.image == nil && f.source != "":
 			// The guest gets its own copy, so that a checkpoint contains the files that it was
 			// booted from even if the originals have changed.
-			if err := b.copyFile(f.source, target); err != nil {
+			if err := b.copyFile(ctx, f.source, target); err != nil {
 				return fmt.Errorf("copy %s: %w", f.name, err)
 			}
 		default:
@@ -62,16 +61,10 @@ func (b *builder) readFile(ctx context.Context, obj *api.ImageObject, path strin
 }
 
 // copyFile copies a regular file that the specification names.
-func (b *builder) copyFile(from, to string) error {
-	src, err := b.keeper.Rules.Open(from)
-	if err != nil {
-		return err
-	}
-	defer src.Close()
+func (b *builder) copyFile(ctx context.Context, from, to string) error {
 	dst, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(dst, src)
-	return errors.Join(err, dst.Close())
+	return errors.Join(b.keeper.Files.Copy(ctx, dst, from), dst.Close())
 }

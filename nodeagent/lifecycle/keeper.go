@@ -21,7 +21,7 @@ type Config struct {
 	Wire    *wire.Wire
 	Rounds  *member.Node
 	Storage *storage.Repository
-	Rules   hostfile.Rules
+	Files   *hostfile.Files
 	Images  *hostfile.Images
 	Binary  string     // path of the QEMU binary
 	QEMU    probe.Info // what that binary supports

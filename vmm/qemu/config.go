@@ -25,6 +25,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu/probe"
 )
 
@@ -134,6 +135,9 @@ type Disk struct {
 	// File is Path, already opened by the caller: for reading if ReadOnly, otherwise for
 	// reading and writing. The caller keeps it. Optional: if it is nil, Launch opens Path.
 	File *os.File `json:"-"`
+	// Header is the header of File if the caller has read it. Launch then does not read File,
+	// whose file system may hang. Optional.
+	Header *qcow2.Header `json:"-"`
 }
 
 // Image is a read-only backing image of a disk or of another image.
@@ -142,7 +146,8 @@ type Image struct {
 	Format  DiskFormat `json:"format"`
 	Backing *Image     `json:"backing,omitempty"`
 
-	File *os.File `json:"-"` // like Disk.File, open for reading
+	File   *os.File      `json:"-"` // like Disk.File, open for reading
+	Header *qcow2.Header `json:"-"` // like Disk.Header
 }
 
 // NIC is a virtio-net card. Its index in Config.NICs determines its slot on the bus.

@@ -1,10 +1,14 @@
 package qemu
 
 import (
+	"errors"
+	"os"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/vmm/qcow2"
 )
 
 func goodConfig() Config {
@@ -162,6 +166,21 @@ func TestAccelFor(t *testing.T) {
 	for flags, want := range map[string]Accel{"fpu vmx sse": KVM, "svm": KVM, "fpu hypervisor": TCG, "": TCG} {
 		if got, why := accelFor(strings.Fields(flags)); got != want || why == "" {
 			t.Errorf("flags %q: %s (%s), want %s", flags, got, why, want)
+		}
+	}
+}
+
+// TestOpenLayers_UsesKnownHeaders checks a file that is not open for reading.
+func TestOpenLayers_UsesKnownHeaders(t *testing.T) {
+	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for backing, want := range map[string]error{"": nil, "/etc/shadow": qcow2.ErrRefused} {
+		c := Config{Disks: []Disk{{Format: QCOW2, File: f, Header: &qcow2.Header{Version: 3, Backing: backing}}}}
+		if _, _, err := c.openLayers(); !errors.Is(err, want) {
+			t.Errorf("backing file %q: %v, want %v", backing, err, want)
 		}
 	}
 }

@@ -26,7 +26,7 @@ type layer struct {
 
 // layers returns the image files of d, starting with its own.
 func (d Disk) layers() []layer {
-	out := []layer{{Image{d.Path, d.Format, d.Backing, d.File}, d.ReadOnly, d.QuotaBytes}}
+	out := []layer{{Image{d.Path, d.Format, d.Backing, d.File, d.Header}, d.ReadOnly, d.QuotaBytes}}
 	for b := d.Backing; b != nil; b = b.Backing {
 		out = append(out, layer{*b, true, 0})
 	}
@@ -122,7 +122,7 @@ func (l layer) check(f *os.File) error {
 	if l.Format != QCOW2 {
 		return nil
 	}
-	h, err := qcow2.Read(f)
+	h, err := l.header(f)
 	if err == nil {
 		err = h.Check()
 	}
@@ -135,6 +135,13 @@ func (l layer) check(f *os.File) error {
 		return fmt.Errorf("%w: it has no backing file, but the configuration names %s", qcow2.ErrRefused, l.Backing.Path)
 	}
 	return nil
+}
+
+func (l layer) header(f *os.File) (qcow2.Header, error) {
+	if l.Header != nil {
+		return *l.Header, nil
+	}
+	return qcow2.Read(f)
 }
 
 // OnError is QEMU's reaction when the host cannot complete a disk request.
