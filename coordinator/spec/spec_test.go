@@ -273,6 +273,13 @@ func TestSpec_GuestSpecs(t *testing.T) {
 	}
 }
 
+func TestSpec_GuestSpecsKeepErrorPolicy(t *testing.T) {
+	s := decode(t, "name: c\nguests: [{name: a, memory: 64MiB, disks: [{name: root, path: /d, format: raw, werror: report, rerror: stop}]}]\n")
+	if d := s.GuestSpecs()[0].GetDisks()[0]; d.GetWerror() != "report" || d.GetRerror() != "stop" {
+		t.Errorf("disk %v, want werror report and rerror stop", d)
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	for _, dir := range []string{"testdata/problems", "testdata/good"} {
 		files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))

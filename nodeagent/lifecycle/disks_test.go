@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -18,6 +19,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
+	"fermata/vmm/qemu"
 )
 
 // diskRig restores the disk of a guest from images.
@@ -270,5 +272,27 @@ func BenchmarkPlaceDisks(b *testing.B) {
 				place(b, from)
 			}
 		})
+	}
+}
+
+// TestDiskOf_ErrorPolicyReachesQEMU follows werror and rerror from a specification to the argument of
+// the disk's device. QEMU's defaults must not appear, because older checkpoints lack them.
+func TestDiskOf_ErrorPolicyReachesQEMU(t *testing.T) {
+	k, g := keeperOf(t), &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Machine: "pc-q35-7.2"}}
+	for _, c := range []struct{ werror, rerror, want string }{
+		{"", "", ""},
+		{"enospc", "report", ""},
+		{"report", "", ",werror=report"},
+		{"", "stop", ",rerror=stop"},
+		{"stop", "stop", ",werror=stop,rerror=stop"},
+	} {
+		disk := diskOf(g, &api.DiskSpec{Name: "root", Werror: c.werror, Rerror: c.rerror})
+		d, err := k.machineConfig(g, []qemu.Disk{disk}, nil, "").Describe(k.QEMU)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := regexp.MustCompile(`,[wr]error=\w*`).FindAllString(strings.Join(d.Devices, " "), -1); strings.Join(got, "") != c.want {
+			t.Errorf("werror %q, rerror %q: devices %q, want the options %q", c.werror, c.rerror, d.Devices, c.want)
+		}
 	}
 }
