@@ -25,6 +25,8 @@ memory_mib: 65536 # memory for all guests together; default: 80 % of the availab
 # Memory for the agent and its data plane. They use it for copies of guest memory, for held
 # and recorded frames, and for the index of data that the repository already has. If it is
 # used up, checkpoints may take longer or store more, but nothing is lost. Default: three quarters of the rest.
+# While a cluster restarts, the agent also needs an index of the packs that it reads. That takes
+# about 10 MiB for each GiB of uncompressed data in them, and is not part of agent_mib.
 agent_mib: 12288
 # capture_mib: 8192 # part of agent_mib for copies of guest memory; default: two thirds
 console_mib: 64   # console output to keep for each guest; older output is dropped

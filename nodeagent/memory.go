@@ -12,6 +12,9 @@ import "fmt"
 // Each user enforces its own share. If a copy does not fit, the guest stays paused until its memory
 // is stored. If pre-images have filled their share, a guest that writes to its memory waits.
 // Senders of frames wait. Packs that do not fit into the index are not used for deduplication.
+//
+// The index of the packs that a restart reads has no share, because a limit could only refuse the
+// restart. It takes index.ObjectBytes for each object in those packs.
 
 // minShare is the smallest share of frames and index, in bytes. With less, checkpoints would store
 // pages that are stored already, and guests would wait for each other's frames.
