@@ -73,10 +73,9 @@ func support(info probe.Info) *api.QEMUSupport {
 // lostGuests returns the status of a cluster's lost guests.
 func (a *Agent) lostGuests(c *guest.Cluster) []*api.GuestStatus {
 	var out []*api.GuestStatus
-	for _, lost := range c.Lost() {
-		s := a.statusOf(lost.Guest)
-		s.State = lost.State
-		addEnding(s, lost.Ending)
+	for _, g := range c.Lost() {
+		s := a.statusOf(g)
+		addEnding(s, c.Ending(g))
 		out = append(out, s)
 	}
 	return out
@@ -103,10 +102,7 @@ func askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest, s *api.Gu
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
 	s.Pid = int32(g.Machine.PID())
-	if g.Adopted() {
-		found := g.Machine.State().Config
-		s.MemoryBytes, s.Vcpus = found.MemoryBytes, uint32(found.VCPUs)
-	}
+	s.MemoryBytes, s.Vcpus = g.Owner().Size()
 	if status, err := g.Machine.Status(ctx); err == nil {
 		switch status {
 		case vmm.StatusRunning:

@@ -25,8 +25,8 @@ type Guest struct {
 	Spec     *api.GuestSpec
 	Dir      string // runtime directory
 	Boot     BootFiles
-	Machine  Machine        // nil if none was launched or found
-	Process  *qemu.State    // record of a process that the agent could not reach; else nil
+	Machine  Machine        // every complete guest has one; for other guests, see Attach
+	Process  qemu.State     // an earlier agent's record of the guest's process, for Attach
 	NICs     []*api.NICSpec // NICs on the fabric
 	Injected uint64         // number of recorded frames injected when the guest was restored
 	Lacked   journal.Lacked // memory blocks missing when the guest was restored
@@ -38,28 +38,15 @@ type Guest struct {
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running
 
-	stall *stall // disk error that has stopped the guest, or nil; guarded by Cluster.mu
-
-	// ending is how the guest has ended by itself; nil if it has not, as far as is known. Guarded
-	// by Cluster.mu.
-	ending *journal.Ending
-
-	// lost is the state that others see of a lost guest. It is zero for a guest that is being
-	// created, which others do not see. Guarded by Cluster.mu.
-	lost api.GuestState
+	// Cluster.mu guards these:
+	state  guestState      // only Cluster.move changes it
+	stall  *stall          // the disk error of a stalled guest
+	ending *journal.Ending // how an ended or dead guest has ended
 }
 
 // BootFiles are the paths from which QEMU loads a kernel and its RAM disk. They are empty if the
 // guest boots from a disk.
 type BootFiles struct{ Kernel, Initrd string }
-
-// Adopted reports whether the guest was not started by an agent. Destroying it then only means to
-// detach from it.
-func (g *Guest) Adopted() bool { return g.Spec.GetAdopt() != "" }
-
-// Output returns the paths of the files that the guest's console and its QEMU write to. The agent
-// need not have a connection to the guest.
-func (g *Guest) Output() []string { return qemu.OutputPaths(g.Dir) }
 
 // CheckName refuses an invalid name of a cluster, guest, card or disk. Names become file names and
 // link labels. what is the kind of object, for the error.

@@ -51,7 +51,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		if len(create.Images) > 0 {
 			check.image = create.Images[i]
 		}
-		if err := check.run(ctx); err != nil {
+		if err := ownerOf(spec).check(ctx, check); err != nil {
 			errs = append(errs, fmt.Errorf("guest %s: %w", spec.Name, err))
 		}
 	}
@@ -156,18 +156,6 @@ type guestCheck struct {
 	image   *api.GuestImage    // nil if the guest boots afresh
 	reader  *repository.Reader // of image; nil if the guest boots afresh or the packs cannot be opened
 	space   *space             // counts what the guest needs
-}
-
-func (c *guestCheck) run(ctx context.Context) error {
-	if c.spec.Adopt != "" {
-		return c.adopted(ctx)
-	}
-	c.space.addGuest(c.spec)
-	errs := []error{c.bootFiles(ctx), c.disks(ctx)}
-	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
-		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
-	}
-	return errors.Join(append(errs, c.machine(ctx))...)
 }
 
 // bootFiles checks that the files for a fresh boot can be opened. An image contains its own.
@@ -292,32 +280,6 @@ func previewFault(err error) error {
 	return fault.Wrap(fault.Invalid, err, "")
 }
 
-// adopted checks whether a QEMU that is to be adopted is in the right state.
-func (c *guestCheck) adopted(ctx context.Context) error {
-	if err := c.keeper.Files.CheckSocket(ctx, c.spec.Adopt); err != nil {
-		return err
-	}
-	status, err := c.adoptedStatus(ctx)
-	if err != nil {
-		return fault.Wrap(fault.Invalid, err, "no QEMU answers at %s", c.spec.Adopt)
-	}
-	return fitToAdopt(c.spec, status, c.image != nil)
-}
-
-// adoptedStatus asks a QEMU for its status. If the agent has adopted it already, it uses the
-// existing connection, because a monitor serves only one. If that QEMU has exited, a new one may
-// listen on the same socket.
-func (c *guestCheck) adoptedStatus(ctx context.Context) (vmm.Status, error) {
-	if g, err := c.keeper.Host.Find(c.cluster, c.spec.Name); err == nil && g.Adopted() {
-		if status, err := g.Machine.Status(ctx); err != nil || status != vmm.StatusDead {
-			return status, err
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
-	defer cancel()
-	return qemu.AskStatus(ctx, c.spec.Adopt)
-}
-
 // checkImages checks that the packs contain everything that the images need, and adds their
 // data to space.
 func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckGuestsRequest, space *space, report func(*api.CheckGuestsUpdate) error) error {
@@ -334,14 +296,14 @@ func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckG
 		updates.send(&api.CreateGuestsUpdate{DoneBytes: done, TotalBytes: total})
 	})
 	g, gctx := errgroup.WithContext(ctx)
-	for i, image := range req.Create.Images {
+	for _, image := range req.Create.Images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {
 				nonZero, err := checkObject(gctx, reader, o, req.ReadData, done.Piece())
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}
-				space.addObject(req.Create.Guests[i], o.Kind, nonZero)
+				space.addObject(image.Guest, o.Kind, nonZero)
 			}
 			return nil
 		})

@@ -75,7 +75,7 @@ func (r *diskRig) store(images map[string]repository.Source) (*builder, *guestCh
 	}
 	g := &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Disks: []*api.DiskSpec{r.spec}}, Dir: r.TempDir()}
 	return &builder{keeper: r.keeper, guest: g, image: saved, reader: reader, updates: newReporter(nil)},
-		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader, space: &space{state: &fileSystem{}}}
+		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader, space: &space{state: &fileSystem{}, guests: []string{"g1"}}}
 }
 
 // restore restores the disk after a check, and returns what QEMU reads from it and the path of the
@@ -207,7 +207,7 @@ func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
 	r := newDiskRig(t, now)
 	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
 		b, check := r.store(images)
-		req := &api.CheckGuestsRequest{ReadData: read, Create: &api.CreateGuestsRequest{Guests: []*api.GuestSpec{check.spec}, Images: []*api.GuestImage{check.image}}}
+		req := &api.CheckGuestsRequest{ReadData: read, Create: &api.CreateGuestsRequest{Images: []*api.GuestImage{check.image}}}
 		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, req, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
 			t.Fatal(err)
 		}

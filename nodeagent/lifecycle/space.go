@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
@@ -21,10 +22,11 @@ import (
 // node's file systems. It counts only bytes that are certain to take space, so it never refuses
 // guests that would fit.
 //
-// Concurrency: safe for use by several goroutines.
+// Concurrency: several goroutines may call addObject at once.
 type space struct {
 	state  *fileSystem // holds overlays and boot files
 	memory *fileSystem // holds memory files; may be the same as state
+	guests []string    // names of the guests whose files go there
 }
 
 // fileSystem is the account of one file system. Sizes are in bytes.
@@ -55,7 +57,7 @@ func (k *Keeper) spaceFor(cluster string) (_ *space, err error) {
 	}
 	// The files are measured after the free space, so that data that guests write meanwhile does not
 	// count against them.
-	for _, g := range append(c.Guests(), c.Leftovers()...) {
+	for _, g := range c.All() {
 		name := g.Spec.Name
 		if err := errors.Join(s.state.addFreed(k.Host.Dir(cluster, name)), s.memory.addFreed(k.Host.MemoryPath(cluster, name))); err != nil {
 			return nil, fmt.Errorf("measure files of guest %s: %w", name, err)
@@ -110,17 +112,18 @@ func (f *fileSystem) addFreed(dir string) error {
 	})
 }
 
-// addGuest counts the memory that a guest takes as soon as the agent launches it.
+// addGuest adds a guest that the agent will launch.
 func (s *space) addGuest(spec *api.GuestSpec) {
+	s.guests = append(s.guests, spec.Name)
 	if s.memory.huge {
 		s.memory.needed.Add(int64(spec.MemoryBytes))
 	}
 }
 
 // addObject counts the bytes that a restore writes for an object of a guest's image.
-func (s *space) addObject(spec *api.GuestSpec, kind string, bytes int64) {
+func (s *space) addObject(guest, kind string, bytes int64) {
 	switch {
-	case spec.Adopt != "": // its owner provides its files
+	case !slices.Contains(s.guests, guest): // the owner of an adopted guest provides its files
 	case kind == storage.KindBootFile, kind == storage.KindDisk, kind == storage.KindDiskData:
 		s.state.needed.Add(bytes)
 	case kind == storage.KindMemory && !s.memory.huge:
