@@ -1,0 +1,43 @@
+package lifecycle
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/mustrun"
+)
+
+// TestSpace_HugePagesCountInFull checks that a guest takes and frees all its huge pages, including
+// those that it never touches.
+func TestSpace_HugePagesCountInFull(t *testing.T) {
+	mustrun.Need(t, mustrun.HugePages)
+	k, dir := keeperOf(t), t.TempDir()
+	if err := unix.Mount("hugetlbfs", dir, "hugetlbfs", 0, "pagesize=2M,size=4M"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(dir, 0); err != nil {
+			t.Error(err)
+		}
+	})
+	k.Host.MemoryDir = dir
+	s, err := k.spaceFor("c")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.addGuest(&api.GuestSpec{Name: "g1", MemoryBytes: 4 << 20})
+	s.addGuest(&api.GuestSpec{Name: "g2", MemoryBytes: 2 << 20})
+	if err := s.check("n1"); fault.ClassOf(err) != fault.NoSpace {
+		t.Errorf("6 MiB of guests in 4 MiB: %v, want class no-space", err)
+	}
+	old := filepath.Join(dir, "ram")
+	if err := errors.Join(unix.Mknod(old, unix.S_IFREG|0o600, 0), os.Truncate(old, 2<<20), s.memory.addFreed(dir), s.check("n1")); err != nil {
+		t.Errorf("an untouched guest of 2 MiB ends first: %v", err)
+	}
+}
