@@ -46,6 +46,7 @@ type fakeMachine struct {
 
 	noRoom atomic.Bool // the disk is full: the guest's next write stops it
 	stands atomic.Bool // a write to the full disk has stopped the guest
+	failed atomic.Bool // the guest has vmm.StatusFailed
 
 	tool chan net.Conn // connections that DialTool returns, in this order
 }
@@ -97,8 +98,13 @@ func (m *fakeMachine) Status(ctx context.Context) (vmm.Status, error) {
 	if m.stands.Load() {
 		return vmm.StatusIOError, nil
 	}
+	if m.failed.Load() {
+		return vmm.StatusFailed, nil
+	}
 	return m.Fake.Status(ctx)
 }
+
+func (m *fakeMachine) Failure(context.Context) (string, error) { return "its kernel panicked", nil }
 
 // Trackable always fails: the machine is this process, which cannot trace itself.
 func (m *fakeMachine) Trackable(context.Context) error { return vmm.ErrUntrackable }

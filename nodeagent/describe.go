@@ -46,7 +46,7 @@ func (a *Agent) Describe(ctx context.Context) (*api.NodeInfo, error) {
 			s.Nics = cardStatus(g, stats.Ports)
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)
-			wg.Go(func() { askMachine(ctx, c, g, s) })
+			wg.Go(func() { a.askMachine(ctx, c, g, s) })
 		}
 		info.Guests = append(info.Guests, a.lostGuests(c)...)
 		info.Uplinks = append(info.Uplinks, a.wire.UplinkStatus(c, stats.Uplinks)...)
@@ -98,19 +98,19 @@ func addEnding(s *api.GuestStatus, e *journal.Ending) {
 
 // askMachine adds what the machine of a complete guest reports. It takes at most
 // guest.StatusBudget.
-func askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest, s *api.GuestStatus) {
+func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest, s *api.GuestStatus) {
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
 	s.Pid = int32(g.Machine.PID())
 	s.MemoryBytes, s.Vcpus = g.Owner().Size()
-	if status, err := g.Machine.Status(ctx); err == nil {
+	if status, explanation, err := a.host.Status(ctx, c, g); err == nil {
 		switch status {
 		case vmm.StatusRunning:
 			s.State = api.GuestState_GUEST_STATE_RUNNING
-		case vmm.StatusPaused, vmm.StatusIncoming, vmm.StatusFailed:
+		case vmm.StatusPaused, vmm.StatusIncoming:
 			s.State = api.GuestState_GUEST_STATE_PAUSED
-		case vmm.StatusIOError:
-			s.State, s.Reason = api.GuestState_GUEST_STATE_PAUSED, c.StallReason(g)
+		case vmm.StatusIOError, vmm.StatusFailed:
+			s.State, s.Reason = api.GuestState_GUEST_STATE_PAUSED, explanation
 		case vmm.StatusDead:
 			s.State = api.GuestState_GUEST_STATE_DEAD
 		}

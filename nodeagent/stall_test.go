@@ -50,7 +50,7 @@ func (b *bench) watched() {
 	}
 	go func() {
 		defer close(ended)
-		b.agent.host.WatchDisks(ctx)
+		b.agent.host.WatchStalls(ctx)
 	}()
 	b.t.Cleanup(func() {
 		cancel()
@@ -80,6 +80,25 @@ func TestStall_IsShownAndMended(t *testing.T) {
 	b.machines[0].noRoom.Store(false)
 	b.allRun()
 	b.await("the reason to disappear", func() bool { return show().Reason == "" })
+	b.checkpoint(3)
+}
+
+// TestStall_FailureIsExplained lets a guest fail while its QEMU continues to exist.
+func TestStall_FailureIsExplained(t *testing.T) {
+	b := newBench(t, 1)
+	b.machines[0].failed.Store(true)
+	s := statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Describe(t.Context()) }, "g1")
+	_, err := b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 1000})
+	if s.State != api.GuestState_GUEST_STATE_PAUSED || fault.ClassOf(err) != fault.Invalid {
+		t.Fatalf("state %v, checkpoint: %v; want paused and class invalid", s.State, err)
+	}
+	for _, want := range []string{"its kernel panicked, noticed at 2", "fermata rollback c"} {
+		if !strings.Contains(s.Reason, want) || !strings.Contains(err.Error(), want) {
+			t.Errorf("reason %q, checkpoint: %v; want %q in both", s.Reason, err, want)
+		}
+	}
+	b.finish(2, false)
+	b.machines[0].failed.Store(false)
 	b.checkpoint(3)
 }
 

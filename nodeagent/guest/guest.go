@@ -1,7 +1,6 @@
 // Package guest keeps track of the guests on this node. It stores what the agent knows about each
-// guest and which coordinator the agent obeys. It notices guests that end by themselves or are
-// stopped by a disk error, and serves the port on which programs in a guest exclude memory from
-// checkpoints.
+// guest and which coordinator the agent obeys. It notices guests that end by themselves or stall,
+// and serves the port on which programs in a guest exclude memory from checkpoints.
 //
 // Lock order (outermost first): the turn of a Cluster (TakeTurn), Host.mu, Cluster.mu. The locks
 // are never held across a call that can block, with one exception: journal records are written
@@ -40,7 +39,7 @@ type Guest struct {
 
 	// Cluster.mu guards these:
 	state  guestState      // only Cluster.move changes it
-	stall  *stall          // the disk error of a stalled guest
+	stall  *stall          // why a stalled guest stands still
 	ending *journal.Ending // how an ended or dead guest has ended
 }
 

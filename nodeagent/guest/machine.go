@@ -35,6 +35,9 @@ type Machine interface {
 	// ExitReason returns why the guest has ended, as a sentence with "it" for the guest, or "" if
 	// it has not ended.
 	ExitReason() string
+	// Failure returns why the guest has vmm.StatusFailed, worded like ExitReason. It returns "" if
+	// the guest has another status, or will leave this one by itself.
+	Failure(ctx context.Context) (string, error)
 	// ConsolePath returns the file with the guest's console output, or "" if there is none.
 	ConsolePath() string
 	// TAPName returns the name of the TAP device of a NIC that is on a bridge.

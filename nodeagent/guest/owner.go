@@ -22,8 +22,6 @@ type Owner interface {
 	// be tracked.
 	StillTrackable(ctx context.Context) error
 
-	// mayHaveDisks reports whether a disk error can stop the guest.
-	mayHaveDisks() bool
 	// retryDue reports whether the agent should now try to resume the stalled guest.
 	retryDue(s *stall) bool
 	// noSpaceReason explains why a disk has found no space.
@@ -56,8 +54,6 @@ func (g launched) Size() (uint64, uint32) { return g.Spec.MemoryBytes, g.Spec.Vc
 // StillTrackable implements Owner.
 func (launched) StillTrackable(context.Context) error { return nil }
 
-func (g launched) mayHaveDisks() bool { return len(g.Spec.Disks) > 0 }
-
 func (g launched) retryDue(s *stall) bool { return s.due(g.Guest) }
 
 func (g launched) noSpaceReason(disk string) string {
@@ -72,9 +68,9 @@ func (g launched) noSpaceReason(disk string) string {
 
 func (g launched) stallAdvice(s *stall) string {
 	switch {
-	case s.class != fault.NoSpace:
+	case !s.failed && s.class != fault.NoSpace:
 		return "repair the disk, and the agent resumes the guest; the node's log has details"
-	case strings.Contains(s.reason, quotaReached):
+	case s.failed, strings.Contains(s.reason, quotaReached):
 		return fmt.Sprintf("use `fermata rollback %s` to go back to a checkpoint", g.Cluster)
 	default:
 		return "free some space there, and the guest continues by itself"
@@ -97,12 +93,13 @@ func (g adopted) Size() (uint64, uint32) {
 // StillTrackable implements Owner.
 func (g adopted) StillTrackable(ctx context.Context) error { return g.Machine.Trackable(ctx) }
 
-func (adopted) mayHaveDisks() bool { return true }
-
 func (adopted) retryDue(*stall) bool { return false }
 
 func (adopted) noSpaceReason(string) string { return "no space left for its image" }
 
-func (adopted) stallAdvice(*stall) string {
+func (g adopted) stallAdvice(s *stall) string {
+	if s.failed {
+		return fmt.Sprintf("whoever started the guest must reset or resume it, or replace its QEMU for `fermata restart %s`", g.Cluster)
+	}
 	return "repair the disk; whoever started the guest must then resume it"
 }

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// stallPoll is the interval at which the agent looks for guests that a disk error has stopped.
+	// stallPoll is the interval at which the agent looks for stalled guests.
 	// It polls because monitor events are lost while no agent is connected. One status query takes
 	// a tenth of a millisecond.
 	stallPoll = time.Second
@@ -36,8 +36,10 @@ const (
 )
 
 // stall describes a guest that QEMU has stopped because the host could not carry out a request to
-// one of the guest's disks.
+// one of the guest's disks, or because the guest or KVM has failed. The guest has not ended: its QEMU
+// still exists, and somebody may resume or reset it.
 type stall struct {
+	failed bool // the cause is not a disk error, so the agent does not try to resume the guest
 	since  time.Time
 	reason string        // reason for the operator; follows "stands still: "
 	class  fault.Class   // class of the error when a call needs the guest to run
@@ -46,9 +48,9 @@ type stall struct {
 	room   uint64        // free space at the last attempt, in bytes
 }
 
-// WatchDisks looks for guests that a disk error has stopped until ctx ends. It reports them and
-// keeps trying to resume them.
-func (h *Host) WatchDisks(ctx context.Context) {
+// WatchStalls looks for stalled guests until ctx ends. It reports them, and keeps trying to resume
+// those that a disk error has stopped.
+func (h *Host) WatchStalls(ctx context.Context) {
 	ticker := time.NewTicker(stallPoll)
 	defer ticker.Stop()
 	for {
@@ -64,43 +66,65 @@ func (h *Host) WatchDisks(ctx context.Context) {
 				continue
 			}
 			for _, guest := range c.Guests() {
-				if guest.Owner().mayHaveDisks() {
-					g.Go(func() error { h.lookAtDisks(ctx, c, guest); return nil })
-				}
+				g.Go(func() error { h.lookAt(ctx, c, guest); return nil })
 			}
 		}
 		_ = g.Wait() // the functions return no errors
 	}
 }
 
-// lookAtDisks checks whether a disk error has stopped a guest, and resumes the guest when due.
-func (h *Host) lookAtDisks(ctx context.Context, c *Cluster, g *Guest) {
+// lookAt checks whether a guest has stalled, and resumes the guest when due.
+func (h *Host) lookAt(ctx context.Context, c *Cluster, g *Guest) {
 	ctx, cancel := context.WithTimeout(ctx, StatusBudget)
 	defer cancel()
 	log := h.Log.With("cluster", c.Name, "guest", g.Spec.Name)
-	status, err := g.Machine.Status(ctx)
+	status, now, err := h.askStall(ctx, c, g)
 	if err != nil {
 		return // the next call that needs the monitor reports the error
 	}
-	s := c.stallOf(g)
-	switch {
-	case status != vmm.StatusIOError && s == nil:
-	case status != vmm.StatusIOError:
+	switch known := c.stallOf(g); {
+	case now == nil && known == nil:
+	case now == nil:
 		c.endStall(g)
 		h.Tell()
-		log.Info("guest is no longer stopped by a disk error", "status", status.String(), "stood-still", time.Since(s.since).Round(time.Millisecond))
-	case s == nil:
-		s = h.newStall(ctx, g)
-		c.setStall(g, s)
+		log.Info("guest is no longer stalled", "status", status.String(), "stood-still", time.Since(known.since).Round(time.Millisecond))
+	case now != known:
+		c.setStall(g, now)
 		h.Tell()
-		log.Error("a disk error has stopped the guest", "reason", s.reason)
-	case g.Owner().retryDue(s):
-		h.retry(ctx, c, g, *s)
+		log.Error("guest has stalled", "reason", now.reason, "advice", g.Owner().stallAdvice(now))
+	case !now.failed && g.Owner().retryDue(now):
+		h.retry(ctx, c, g, *now)
 	}
 }
 
-// newStall asks the machine which disk errors have stopped the guest.
-func (h *Host) newStall(ctx context.Context, g *Guest) *stall {
+// askStall returns the status of a guest, and its stall or nil. That is the recorded stall as long as
+// its cause is the same.
+func (h *Host) askStall(ctx context.Context, c *Cluster, g *Guest) (vmm.Status, *stall, error) {
+	status, err := g.Machine.Status(ctx)
+	switch {
+	case err != nil:
+		return status, nil, err
+	case status == vmm.StatusIOError:
+		return status, h.diskStall(ctx, c, g), nil
+	case status != vmm.StatusFailed:
+		return status, nil, nil
+	}
+	why, err := g.Machine.Failure(ctx)
+	if err != nil || why == "" {
+		return status, nil, err
+	}
+	if s := c.stallOf(g); s != nil && s.reason == why {
+		return status, s, nil
+	}
+	return status, &stall{since: time.Now(), reason: why, class: fault.Invalid, failed: true}, nil
+}
+
+// diskStall returns the stall of a guest that a disk error has stopped. If none is recorded, it asks
+// the machine for the errors.
+func (h *Host) diskStall(ctx context.Context, c *Cluster, g *Guest) *stall {
+	if s := c.stallOf(g); s != nil && !s.failed {
+		return s
+	}
 	s := &stall{since: time.Now(), wait: firstRetry, class: fault.NoSpace, room: roomFor(g)}
 	s.next = s.since.Add(s.wait)
 	disks, err := g.Machine.DiskErrors(ctx)
@@ -155,14 +179,14 @@ func (h *Host) retry(ctx context.Context, c *Cluster, g *Guest, s stall) {
 	h.Log.Debug("tried to resume a guest after a disk error", "cluster", c.Name, "guest", g.Spec.Name, "error", err)
 }
 
-// stallOf returns the disk error that has stopped a guest, or nil.
+// stallOf returns the stall of a guest, or nil.
 func (c *Cluster) stallOf(g *Guest) *stall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return g.stall
 }
 
-// setStall records the disk error that has stopped a guest. It does nothing if the guest has ended
+// setStall records the stall of a guest. It does nothing if the guest has ended
 // or was set aside while its monitor was being asked.
 func (c *Cluster) setStall(g *Guest, s *stall) {
 	c.mu.Lock()
@@ -182,26 +206,47 @@ func (c *Cluster) endStall(g *Guest) {
 	}
 }
 
-// StallReason returns, in words, which disk error has stopped a guest.
-func (c *Cluster) StallReason(g *Guest) string {
-	if s := c.stallOf(g); s != nil {
-		return s.reason
+// explain says why and since when the guest stands still, and what the operator can do.
+func (s *stall) explain(g *Guest) string {
+	return fmt.Sprintf("%s, noticed at %s; %s", s.reason, clock(s.since), g.Owner().stallAdvice(s))
+}
+
+// refusal returns the error for a call that needs the guest to run.
+func (s *stall) refusal(g *Guest, node string) error {
+	return fault.New(s.class, "guest %s on node %s stands still: %s", g.Spec.Name, node, s.explain(g))
+}
+
+// Status returns the status of a guest's machine and, if the guest has stalled, an explanation for
+// the operator.
+func (h *Host) Status(ctx context.Context, c *Cluster, g *Guest) (_ vmm.Status, explanation string, _ error) {
+	status, s, err := h.askStall(ctx, c, g)
+	if s == nil {
+		return status, "", err
 	}
-	return unknownStall
+	return status, s.explain(g), nil
 }
 
 // StallFault returns the error for a call that needs a guest to run although a disk error has
 // stopped it.
 func (h *Host) StallFault(ctx context.Context, c *Cluster, g *Guest) error {
-	s := c.stallOf(g)
-	if s == nil {
-		s = h.newStall(ctx, g)
+	return h.diskStall(ctx, c, g).refusal(g, h.Node)
+}
+
+// RefuseStopped returns the error for a checkpoint of a guest that does not run, or nil if it runs.
+func (h *Host) RefuseStopped(ctx context.Context, c *Cluster, g *Guest) error {
+	switch status, s, err := h.askStall(ctx, c, g); {
+	case err != nil:
+		return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+	case s != nil:
+		return s.refusal(g, h.Node)
+	case status != vmm.StatusRunning:
+		return fault.New(fault.Invalid, "guest %s on node %s is %s; only running guests can be checkpointed", g.Spec.Name, h.Node, status)
 	}
-	return fault.New(s.class, "guest %s on node %s stands still: %s; %s", g.Spec.Name, h.Node, s.reason, g.Owner().stallAdvice(s))
+	return nil
 }
 
 // Continue resumes a guest. If a disk error stops the guest again at once, that is not an error of
-// this call: WatchDisks takes care of such guests.
+// this call: WatchStalls takes care of such guests.
 func (h *Host) Continue(ctx context.Context, g *Guest) error {
 	err := g.Machine.Continue(ctx)
 	if errors.Is(err, vmm.ErrIOError) {

@@ -31,12 +31,12 @@ func TestStall_RetriesBackOff(t *testing.T) {
 	g := &Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1"}, Dir: t.TempDir(), Machine: fullDisk{}}
 	c.Complete(g)
 	var waits []time.Duration
-	h.lookAtDisks(t.Context(), c, g)
+	h.lookAt(t.Context(), c, g)
 	for range 7 {
 		s := *c.stallOf(g)
 		s.next, s.room = time.Now(), 1<<62 // the next attempt is due, and no space was freed
 		c.setStall(g, &s)
-		h.lookAtDisks(t.Context(), c, g)
+		h.lookAt(t.Context(), c, g)
 		waits = append(waits, c.stallOf(g).wait)
 	}
 	if waits[0] != 2*firstRetry || waits[6] != longestRetry {
@@ -70,14 +70,41 @@ func TestStall_AdoptedGuestIsLeftToItsOwner(t *testing.T) {
 	c := h.newCluster(journal.Cluster{Name: "c"})
 	g := &Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1", Adopt: "/run/g1.qmp"}, Machine: fullDisk{}}
 	c.Complete(g)
-	h.lookAtDisks(t.Context(), c, g)
+	h.lookAt(t.Context(), c, g)
 	c.stallOf(g).next = time.Now()
-	h.lookAtDisks(t.Context(), c, g)
+	h.lookAt(t.Context(), c, g)
 	if c.stallOf(g).wait != firstRetry {
 		t.Error("the agent has tried to resume the guest")
 	}
-	want := "disk root: no space left for its image; repair the disk; whoever started the guest must then resume it"
+	want := "disk root: no space left for its image, noticed at " + clock(c.stallOf(g).since) +
+		"; repair the disk; whoever started the guest must then resume it"
 	if err := h.StallFault(t.Context(), c, g); !strings.Contains(err.Error(), want) {
 		t.Errorf("error %q, want %q", err, want)
+	}
+}
+
+// failing is a machine whose guest has failed. A call of Continue panics.
+type failing struct {
+	Machine
+	why string
+}
+
+func (*failing) Status(context.Context) (vmm.Status, error) { return vmm.StatusFailed, nil }
+func (m *failing) Failure(context.Context) (string, error)  { return m.why, nil }
+
+// TestStall_FailureIsLoggedOnce also checks that the agent does not try to resume a failed guest.
+func TestStall_FailureIsLoggedOnce(t *testing.T) {
+	for adopt, advice := range map[string]string{"": "fermata rollback c", "/run/a.qmp": "whoever started the guest must reset"} {
+		var log strings.Builder
+		h := NewHost(Config{Node: "n1", Log: hclog.New(&hclog.LoggerOptions{Output: &log}), Tell: func() {}})
+		c, m := h.newCluster(journal.Cluster{Name: "c"}), &failing{}
+		g := &Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1", Adopt: adopt}, Machine: m}
+		c.Complete(g)
+		for _, m.why = range []string{"", "its kernel panicked", "its kernel panicked"} {
+			h.lookAt(t.Context(), c, g)
+		}
+		if got := log.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, m.why) || !strings.Contains(got, advice) {
+			t.Errorf("log %q, want one line with %q and %q", got, m.why, advice)
+		}
 	}
 }

@@ -12,7 +12,7 @@ const (
 	unlisted guestState = iota // not in its cluster yet, or destroyed
 	creating                   // its memory counts as used, but others do not see it
 	healthy                    // complete, and no problem is known
-	stalled                    // complete, but a disk error has stopped it
+	stalled                    // complete, but a disk error or a failure has stopped it
 	ended                      // complete, but it has ended by itself
 	lost                       // out of reach or partly destroyed; it may still run
 	dead                       // lost, and it has ended by itself

@@ -12,7 +12,6 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
-	"fermata/vmm"
 )
 
 // writeBack bounds how long prepare waits until the disks of a guest are flushed. A disk with 100
@@ -61,13 +60,8 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 	}
 	w.session = s
 	for _, g := range r.cluster.Guests() {
-		switch status, err := g.Machine.Status(ctx); {
-		case err != nil:
-			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, err)
-		case status == vmm.StatusIOError:
-			return next, r.node.Host.StallFault(ctx, r.cluster, g)
-		case status != vmm.StatusRunning:
-			return next, fault.New(fault.Invalid, "guest %s on node %s is %s; only running guests can be checkpointed", g.Spec.Name, r.node.Host.Node, status)
+		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
+			return next, err
 		}
 		if err := g.Machine.ReadySave(ctx); err != nil {
 			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))

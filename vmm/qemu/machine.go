@@ -179,6 +179,16 @@ func (m *Machine) Status(ctx context.Context) (vmm.Status, error) {
 	return monitor.StatusOf(s), nil
 }
 
+// Failure returns why the guest has vmm.StatusFailed, worded to follow its name. It is empty if the
+// guest has another status, or if QEMU is only saving or loading it.
+func (m *Machine) Failure(ctx context.Context) (string, error) {
+	s, err := m.monitor.State(ctx)
+	if err != nil {
+		return "", fmt.Errorf("query status of guest %s: %w", m.Name(), err)
+	}
+	return monitor.FailureOf(s), nil
+}
+
 // Kill implements vmm.Machine.
 func (m *Machine) Kill(ctx context.Context) error {
 	if m.monitor.Detached() {

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"context"
+	"fmt"
 
 	"fermata/vmm"
 	"fermata/vmm/qmp"
@@ -55,6 +56,26 @@ func StatusOf(s qmp.RunState) vmm.Status {
 		return vmm.StatusIncoming
 	default:
 		return vmm.StatusFailed
+	}
+}
+
+// FailureOf returns why a guest in this run state has vmm.StatusFailed, worded to follow its name. It
+// returns "" for any other status, and for states that end by themselves.
+func FailureOf(s qmp.RunState) string {
+	if StatusOf(s) != vmm.StatusFailed {
+		return ""
+	}
+	switch s.Status {
+	case "finish-migrate", "save-vm", "restore-vm":
+		return ""
+	case "internal-error":
+		return "KVM has reported an internal error"
+	case "shutdown":
+		return "it has shut down"
+	case "guest-panicked":
+		return "its kernel panicked"
+	default:
+		return fmt.Sprintf("its QEMU is in run state %.40q", s.Status)
 	}
 }
 
