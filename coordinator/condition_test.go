@@ -83,3 +83,27 @@ func TestStart_MentionsCheckpoints(t *testing.T) {
 		t.Errorf("start of a cluster with checkpoints says %q", said)
 	}
 }
+
+// TestStalledGuest_DegradesItsCluster: a guest that waits for disk space has lost nothing. A restart
+// must not replace it, and a refused start must not advise a rollback.
+func TestStalledGuest_DegradesItsCluster(t *testing.T) {
+	const why = "disk root: no space left"
+	l := newLab(t, "n1", "n2")
+	c := l.ready(0)
+	c.taken("web", 1)
+	for _, a := range l.agents {
+		a.Stall("web", a.Guests("web")[0], why)
+	}
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_DEGRADED, why)
+	_, err := c.startCluster("web")
+	wantFault(t, err, fault.Busy, why)
+	if strings.Contains(err.Error(), "rollback") {
+		t.Errorf("start advises a rollback: %v", err)
+	}
+	_, err = c.restart(&api.RestartRequest{Cluster: "web"})
+	wantFault(t, err, fault.Busy)
+	for _, a := range l.agents {
+		a.Stall("web", a.Guests("web")[0], "")
+	}
+	c.wantState("web", up, "")
+}

@@ -75,6 +75,7 @@ type guest struct {
 	spec     *api.GuestSpec
 	memory   []byte
 	ended    string // why the guest ended by itself; empty: it did not
+	stalled  string // why the guest stands still; empty: it does not
 	frames   uint64 // frames in flight at the next cut
 	injected uint64
 }
@@ -231,6 +232,13 @@ func (a *Agent) End(name, guest, why string) {
 	a.clusters[name].guests[guest].ended = why
 }
 
+// Stall makes the agent report a guest as paused for the reason why, until why is empty.
+func (a *Agent) Stall(name, guest, why string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clusters[name].guests[guest].stalled = why
+}
+
 // Lack makes the images of all guests lack memory blocks: firmware that the node replaces,
 // and other blocks.
 func (a *Agent) Lack(replaced, missing string) {
@@ -322,13 +330,13 @@ func (a *Agent) info() *api.NodeInfo {
 		c := a.clusters[name]
 		for _, g := range sortedKeys(c.guests) {
 			state := api.GuestState_GUEST_STATE_PAUSED
-			if c.released || c.clocked {
+			if (c.released || c.clocked) && c.guests[g].stalled == "" {
 				state = api.GuestState_GUEST_STATE_RUNNING
 			}
 			spec := c.guests[g].spec
 			info.Guests = append(info.Guests, &api.GuestStatus{
 				Cluster: name, Name: g, Node: a.cfg.Name, State: state, MemoryBytes: spec.GetMemoryBytes(), Vcpus: spec.GetVcpus(), Pid: 1,
-				Epoch: c.epoch,
+				Epoch: c.epoch, Reason: c.guests[g].stalled,
 			})
 			if ended := c.guests[g].ended; ended != "" {
 				last := info.Guests[len(info.Guests)-1]

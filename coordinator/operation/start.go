@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/coordinator/deploy"
@@ -163,6 +164,13 @@ func (r *Runner) refuseStarted(ctx context.Context, c store.Cluster) error {
 	}
 	if shown.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING {
 		return fault.New(fault.Busy, "cluster %s is running", c.Name)
+	}
+	lost := func(g *api.GuestStatus) bool {
+		return g.GetState() != api.GuestState_GUEST_STATE_RUNNING && g.GetState() != api.GuestState_GUEST_STATE_PAUSED
+	}
+	if !slices.ContainsFunc(shown.GetGuests(), lost) {
+		// The reason of a paused guest names the way forward, which may lose less than a rollback.
+		return fault.New(fault.Busy, "cluster %s was started already, and now %s", c.Name, shown.GetReason())
 	}
 	return fault.New(fault.Busy, "cluster %s was started already, and now %s; %s", c.Name, shown.GetReason(), r.Status.WayForward(ctx, c.Name))
 }

@@ -29,7 +29,8 @@ func condition(guests []*api.GuestStatus, answered map[string]*api.NodeInfo) (ap
 				others = append(others, fmt.Sprintf("guest %s on node %s: its QEMU does not answer", g.GetName(), g.GetNode()))
 			}
 		case api.GuestState_GUEST_STATE_PAUSED:
-			if g.GetReason() != "" {
+			if g.GetReason() != "" { // the pause of a round has no reason
+				state = api.ClusterState_CLUSTER_STATE_DEGRADED
 				others = append(others, fmt.Sprintf("guest %s on node %s is paused: %s", g.GetName(), g.GetNode(), g.GetReason()))
 			}
 		}

@@ -135,7 +135,7 @@ const (
 	ClusterState_CLUSTER_STATE_STOPPING    ClusterState = 4
 	// A start, stop or restart has failed halfway. Stop or restart the cluster to repair it.
 	ClusterState_CLUSTER_STATE_BROKEN ClusterState = 5
-	// The cluster should run, but some guests have ended or do not answer.
+	// The cluster should run, but some guests have ended, have stalled or do not answer.
 	ClusterState_CLUSTER_STATE_DEGRADED ClusterState = 6
 	// The cluster should run, but all guests have ended.
 	ClusterState_CLUSTER_STATE_ENDED ClusterState = 7
