@@ -42,6 +42,9 @@ func checkBench(t *testing.T) (*bench, *api.CheckGuestsRequest) {
 	})
 	a := b.agent
 	a.host.MemoryDir = dir
+	if err := os.MkdirAll(a.host.GuestsDir(), 0o700); err != nil {
+		t.Fatal(err)
+	}
 	if a.keeper.QEMU, err = probe.Binary(t.Context(), "", nil); err != nil {
 		t.Fatal(err)
 	}
@@ -170,16 +173,14 @@ func TestCheckGuests_CountsSpace(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			small := t.TempDir()
-			must(unix.Mount("tmpfs", small, "tmpfs", 0, fmt.Sprint("size=", 2*size)))
-			t.Cleanup(func() { must(unix.Unmount(small, 0)) })
 			b, req := checkBench(t)
 			host, create := b.agent.host, req.Create
-			dir, ofGuest := &host.StateDir, host.Dir
+			small, ofGuest := host.GuestsDir(), host.Dir
 			if kind == storage.KindMemory {
-				dir, ofGuest = &host.MemoryDir, host.MemoryPath
+				small, ofGuest = host.MemoryDir, host.MemoryPath
 			}
-			*dir = small
+			must(unix.Mount("tmpfs", small, "tmpfs", 0, fmt.Sprint("size=", 2*size)))
+			t.Cleanup(func() { must(unix.Unmount(small, 0)) })
 
 			repo, err := b.agent.storage.Within(t.Context())
 			must(err)

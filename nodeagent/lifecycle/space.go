@@ -42,7 +42,7 @@ type fileSystem struct {
 // spaceFor measures the room that there is once the present guests of a cluster are gone.
 func (k *Keeper) spaceFor(cluster string) (_ *space, err error) {
 	s := &space{}
-	if s.state, err = measure(k.Host.StateDir); err != nil {
+	if s.state, err = measure(k.Host.GuestsDir()); err != nil {
 		return nil, err
 	}
 	if s.memory, err = measure(k.Host.MemoryDir); err != nil {

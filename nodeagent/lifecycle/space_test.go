@@ -27,6 +27,9 @@ func TestSpace_HugePagesCountInFull(t *testing.T) {
 		}
 	})
 	k.Host.MemoryDir = dir
+	if err := os.Mkdir(k.Host.GuestsDir(), 0o700); err != nil {
+		t.Fatal(err)
+	}
 	s, err := k.spaceFor("c")
 	if err != nil {
 		t.Fatal(err)
