@@ -1,8 +1,9 @@
 package hostfile
 
 import (
+	"context"
 	"fmt"
-	"os"
+	"io"
 	"path/filepath"
 
 	"fermata/protocol/api"
@@ -16,8 +17,8 @@ func OverlayPath(dir, disk string) string { return filepath.Join(dir, "disk-"+di
 
 // NewOverlay describes the copy-on-write file that receives a guest's writes to a disk, so that the
 // base image is never written. It holds nothing yet.
-func NewOverlay(spec *api.DiskSpec, base *qemu.Image) (qcow2.Overlay, error) {
-	size, err := imageSize(base)
+func (f *Files) NewOverlay(ctx context.Context, spec *api.DiskSpec, base *qemu.Image) (qcow2.Overlay, error) {
+	size, err := f.imageSize(ctx, base)
 	// QEMU rounds the size of a disk up to whole sectors.
 	return qcow2.Overlay{Size: (int64(size) + 511) &^ 511, Backing: spec.Path, BackingFormat: spec.Format}, err
 }
@@ -51,12 +52,7 @@ func LimitOverlay(d qemu.Disk) error {
 // CheckOverlay refuses the file of an overlay from a checkpoint unless its backing file is the base
 // image in the specification. Somebody may have changed the overlay in the repository, so its header
 // is not trusted.
-func CheckOverlay(path string, spec *api.DiskSpec) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
+func CheckOverlay(f io.ReaderAt, spec *api.DiskSpec) error {
 	h, err := readHeader(f)
 	if err != nil {
 		return fault.Wrap(fault.Corrupt, err, "overlay in the checkpoint")

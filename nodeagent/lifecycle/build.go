@@ -13,7 +13,6 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -117,7 +116,7 @@ func (b *builder) launch(ctx context.Context) (err error) {
 		return err
 	}
 	disks, err := b.placeDisks(ctx)
-	defer func() { err = errors.Join(err, hostfile.CloseDisks(disks)) }()
+	defer k.Files.CloseDisks(disks)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -18,6 +19,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
+	"fermata/vmm/qemu"
 )
 
 // diskRig restores the disk of a guest from images.
@@ -34,8 +36,8 @@ func newDiskRig(t testing.TB, base []byte) *diskRig {
 	t.Helper()
 	dir := t.TempDir()
 	r := &diskRig{TB: t, keeper: keeperOf(t), spec: &api.DiskSpec{Name: "root", Path: filepath.Join(dir, "base.img"), Format: "raw"}}
-	r.keeper.Rules.Allowed = []string{dir}
-	r.keeper.Images = hostfile.NewImages(r.keeper.Rules, r.keeper.Host.Journal, func(work func() error) error { return work() })
+	r.keeper.Files = hostfile.NewFiles(hostfile.Rules{Allowed: []string{dir}}, hostfile.AnswerBudget)
+	r.keeper.Images = hostfile.NewImages(r.keeper.Files, r.keeper.Host.Journal, func(work func() error) error { return work() })
 	var err error
 	if r.repo, err = repository.Create(t.Context(), repository.Config{Dir: filepath.Join(dir, "repository")}); err == nil {
 		err = os.WriteFile(r.spec.Path, base, 0o600)
@@ -73,7 +75,7 @@ func (r *diskRig) store(images map[string]repository.Source) (*builder, *guestCh
 	}
 	g := &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Disks: []*api.DiskSpec{r.spec}}, Dir: r.TempDir()}
 	return &builder{keeper: r.keeper, guest: g, image: saved, reader: reader, updates: newReporter(nil)},
-		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader}
+		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader, space: &space{state: &fileSystem{}, guests: []string{"g1"}}}
 }
 
 // restore restores the disk after a check, and returns what QEMU reads from it and the path of the
@@ -85,9 +87,7 @@ func (r *diskRig) restore(images map[string]repository.Source) (content []byte, 
 		r.Errorf("check: %v", err)
 	}
 	disks, err := b.placeDisks(r.Context())
-	if err := hostfile.CloseDisks(disks); err != nil {
-		r.Error(err)
-	}
+	r.keeper.Files.CloseDisks(disks)
 	if err != nil {
 		r.Fatal(err)
 	}
@@ -175,6 +175,7 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 		"fits":       {map[string]repository.Source{storage.KindDiskData: data, storage.KindDiskMap: bitmap}, needed, fault.None, ""},
 		"quota":      {map[string]repository.Source{storage.KindDiskData: data, storage.KindDiskMap: bitmap}, needed - 512, fault.Invalid, "more than its quota"},
 		"file":       {map[string]repository.Source{storage.KindDisk: sourceOf(now, extent.Set{})}, 4096, fault.Invalid, "more than its quota"},
+		"no header":  {map[string]repository.Source{storage.KindDisk: data}, 0, fault.Corrupt, "invalid qcow2 header"},
 		"no map":     {map[string]repository.Source{storage.KindDiskData: data}, 0, fault.Corrupt, "does not contain this disk"},
 		"no disk":    {nil, 0, fault.Corrupt, "does not contain this disk"},
 		"other size": {map[string]repository.Source{storage.KindDiskData: sourceOf(now[:4096], extent.Set{}), storage.KindDiskMap: bitmap}, 0, fault.Mismatch, "had 4096 bytes"},
@@ -187,11 +188,49 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 			t.Errorf("%s: check found %v, want class %s and %q", name, found, c.class, c.says)
 		}
 		disks, err := b.placeDisks(t.Context())
-		if err := hostfile.CloseDisks(disks); err != nil {
-			t.Error(err)
-		}
+		r.keeper.Files.CloseDisks(disks)
 		if name != "file" && fault.ClassOf(err) != c.class { // what is not an overlay is refused first
 			t.Errorf("%s: restored with error %v, want class %s", name, err, c.class)
+		}
+	}
+}
+
+// TestSpace_CountsWhatARestoreWrites checks a disk whose overlay has holes. They must not count, or
+// the check would refuse a disk that fits.
+func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
+	const size = 8 << 20
+	now := make([]byte, size)
+	for off := 0; off < size; off += clusterBytes {
+		now[off] = 1
+	}
+	whole := extent.Of(extent.Extent{Len: size})
+	r := newDiskRig(t, now)
+	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
+		b, check := r.store(images)
+		req := &api.CheckGuestsRequest{ReadData: read, Create: &api.CreateGuestsRequest{Images: []*api.GuestImage{check.image}}}
+		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, req, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
+			t.Fatal(err)
+		}
+		return b, check.space.state.needed.Load()
+	}
+	const data, tables = size / clusterBytes * 4096, 5
+	for _, read := range []bool{false, true} {
+		b, got := needed(map[string]repository.Source{storage.KindDiskData: sourceOf(now, whole), storage.KindDiskMap: storage.DiskMap(whole, size)}, read)
+		if want := int64(data + tables*clusterBytes); got != want {
+			t.Errorf("content (read data %t): counted %d bytes, want %d", read, got, want)
+		}
+		disks, err := b.placeDisks(t.Context())
+		r.keeper.Files.CloseDisks(disks)
+		if err != nil {
+			t.Fatal(err)
+		}
+		file, err := os.ReadFile(disks[0].Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, got = needed(map[string]repository.Source{storage.KindDisk: sourceOf(file, extent.Of(extent.Extent{Len: int64(len(file))}))}, read)
+		if want := int64(data + tables*4096); got != want { // only the first page of each table has entries
+			t.Errorf("file (read data %t): counted %d bytes, want %d", read, got, want)
 		}
 	}
 }
@@ -210,7 +249,8 @@ func BenchmarkPlaceDisks(b *testing.B) {
 	content, _ := r.store(map[string]repository.Source{storage.KindDiskData: sourceOf(data, whole), storage.KindDiskMap: storage.DiskMap(whole, size)})
 	place := func(b *testing.B, from *builder) string {
 		disks, err := from.placeDisks(b.Context())
-		if err := errors.Join(err, hostfile.CloseDisks(disks)); err != nil {
+		r.keeper.Files.CloseDisks(disks)
+		if err != nil {
 			b.Fatal(err)
 		}
 		return disks[0].Path
@@ -232,5 +272,27 @@ func BenchmarkPlaceDisks(b *testing.B) {
 				place(b, from)
 			}
 		})
+	}
+}
+
+// TestDiskOf_ErrorPolicyReachesQEMU follows werror and rerror from a specification to the argument of
+// the disk's device. QEMU's defaults must not appear, because older checkpoints lack them.
+func TestDiskOf_ErrorPolicyReachesQEMU(t *testing.T) {
+	k, g := keeperOf(t), &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Machine: "pc-q35-7.2"}}
+	for _, c := range []struct{ werror, rerror, want string }{
+		{"", "", ""},
+		{"enospc", "report", ""},
+		{"report", "", ",werror=report"},
+		{"", "stop", ",rerror=stop"},
+		{"stop", "stop", ",werror=stop,rerror=stop"},
+	} {
+		disk := diskOf(g, &api.DiskSpec{Name: "root", Werror: c.werror, Rerror: c.rerror})
+		d, err := k.machineConfig(g, []qemu.Disk{disk}, nil, "").Describe(k.QEMU)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := regexp.MustCompile(`,[wr]error=\w*`).FindAllString(strings.Join(d.Devices, " "), -1); strings.Join(got, "") != c.want {
+			t.Errorf("werror %q, rerror %q: devices %q, want the options %q", c.werror, c.rerror, d.Devices, c.want)
+		}
 	}
 }

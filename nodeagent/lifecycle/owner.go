@@ -43,7 +43,8 @@ type launched struct{}
 func (launched) checkSpec(*api.GuestSpec) error { return nil }
 
 func (launched) check(ctx context.Context, c *guestCheck) error {
-	errs := []error{c.bootFiles(), c.disks(ctx)}
+	c.space.addGuest(c.spec)
+	errs := []error{c.bootFiles(ctx), c.disks(ctx)}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
 	}
@@ -71,7 +72,7 @@ func (adopted) checkSpec(spec *api.GuestSpec) error {
 }
 
 func (o adopted) check(ctx context.Context, c *guestCheck) error {
-	if err := c.keeper.Rules.CheckSocket(c.spec.Adopt); err != nil {
+	if err := c.keeper.Files.CheckSocket(ctx, c.spec.Adopt); err != nil {
 		return err
 	}
 	status, err := o.status(ctx, c)
@@ -99,7 +100,7 @@ func (o adopted) status(ctx context.Context, c *guestCheck) (vmm.Status, error) 
 // be running already, and one that is to be restored must wait for a saved state.
 func (adopted) start(ctx context.Context, b *builder) error {
 	g := b.guest
-	if err := b.keeper.Rules.CheckSocket(g.Spec.Adopt); err != nil {
+	if err := b.keeper.Files.CheckSocket(ctx, g.Spec.Adopt); err != nil {
 		return fmt.Errorf("adopt: %w", err)
 	}
 	if err := freshDirectories(g.Dir); err != nil {
