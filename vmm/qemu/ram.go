@@ -25,7 +25,11 @@ func createRAM(c Config) error {
 	if err := unix.Statfs(c.MemoryDir, &fs); err != nil {
 		return fmt.Errorf("memory dir %s: %w", c.MemoryDir, err)
 	}
-	if err := fitForRAM(c, fs, 0); err != nil {
+	// Preview has accepted a machine that is being restored, and its predecessor is gone by now. It
+	// must not be refused because other guests were restored first. On a tmpfs, it takes only the pages
+	// that are written.
+	sparse := c.Incoming && fs.Type == unix.TMPFS_MAGIC
+	if err := fitForRAM(c, fs, 0); err != nil && !sparse {
 		return fmt.Errorf("memory dir %s: %w", c.MemoryDir, err)
 	}
 	path := c.memoryPath()
