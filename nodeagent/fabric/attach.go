@@ -78,6 +78,7 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 		GuestEnd:  cfg.GuestEnd,
 		Gated:     cfg.Gated,
 		Epoch:     c.epoch.Load(),
+		Ready:     c.peered, // the guest's frames may be for guests of the peers
 		Switch:    n.switchFromPort,
 		Detached:  func(p *Port) { c.dropPort(n, p) },
 		Cut:       &c.openCut,

@@ -53,7 +53,8 @@
 // F2 does not cover the loss of a fabric. Its queues are lost with it, and so are the
 // frames that its peers have sent and it has not acknowledged. The peers keep the frames
 // that they have not sent, and hold up their guests when that queue is full, until the
-// cluster is restarted or the node is no longer a peer.
+// cluster is restarted or the node is no longer a peer. All invariants hold across an
+// orderly handover to another fabric (Freeze, Resume).
 //
 // # Taking a cut
 //

@@ -36,13 +36,13 @@ type Fabric struct {
 	log       hclog.Logger   // immutable
 	limits    port.Limits    // immutable
 	transport link.Transport // immutable
-	sentinel  port.Sentinel  // immutable
+	sentinel  port.Sentinel  // immutable after Resume
 	links     atomic.Uint64  // number of links made so far, which numbers the newest
 	memory    frame.Memory
 
 	mu       sync.Mutex
 	running  bool                // guarded by mu; Run was called
-	closed   bool                // guarded by mu; Run has ended or is ending
+	closed   bool                // guarded by mu; the fabric is frozen, or Run has ended or is ending
 	clusters map[string]*cluster // guarded by mu
 }
 

@@ -54,17 +54,8 @@ func newNetwork(c *cluster, name string) *network {
 	return n
 }
 
-// switchFromPort switches frames of a local guest, in order. It waits while a destination is full, and
-// until the peers are known, because the frames may be for their guests.
+// switchFromPort switches frames of a local guest, in order. It waits while a destination is full.
 func (n *network) switchFromPort(src *Port, frames []frame.Frame) {
-	select {
-	case <-n.cluster.peered:
-	default:
-		select {
-		case <-n.cluster.peered:
-		case <-src.Done():
-		}
-	}
 	var to *Port // destination of the frames from begin on, which are sent together; nil: there are none
 	begin := 0
 	flush := func(end int) {

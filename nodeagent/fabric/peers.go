@@ -34,7 +34,7 @@ type Card struct {
 // addresses and NICs. It closes the links to nodes that are not in the list and drops the
 // frames in them. It ignores this node, so that all nodes may be given the same list.
 //
-// Frames that the guests of this node send wait until SetPeers is called for the first time. When
+// Frames from this node's guests and uplinks wait until SetPeers is called for the first time. When
 // this fabric replaces another one, the cluster's NICs should be attached before that call, because
 // the peers may send frames for them from then on.
 func (f *Fabric) SetPeers(cluster string, peers []Peer) error {
@@ -135,18 +135,20 @@ func (c *cluster) replaceLinks(want map[string]Peer, bound bindings) (gone []*li
 //
 // Preconditions: mu is held.
 func (c *cluster) newSender(p Peer) *link.Sender {
-	return link.NewSender(link.Config{
-		Hello: link.Hello{
-			Number: c.fabric.links.Add(1), Since: c.since, Cluster: c.name,
-			From: c.fabric.cfg.Node, To: p.Node, Incarnation: c.fabric.cfg.Incarnation,
-		},
-		Address:   p.Address,
-		Epoch:     c.epoch.Load(),
+	cfg := c.linkConfig(p.Node)
+	cfg.Number, cfg.Address, cfg.Epoch = c.fabric.links.Add(1), p.Address, c.epoch.Load()
+	return link.NewSender(cfg)
+}
+
+// linkConfig returns the configuration that all links to a node have in common.
+func (c *cluster) linkConfig(node string) link.Config {
+	return link.Config{
+		Hello:     link.Hello{Since: c.since, Cluster: c.name, From: c.fabric.cfg.Node, To: node, Incarnation: c.fabric.cfg.Incarnation},
 		Room:      c.linkRoom,
 		Memory:    &c.fabric.memory,
 		Transport: &c.fabric.transport,
 		Logger:    c.fabric.log.With("cluster", c.name),
-	})
+	}
 }
 
 // linkRoom returns how many bytes may be queued for a peer, and whether a cut is open. While

@@ -166,9 +166,13 @@ func TestReplaced_KeptFramesArrive(t *testing.T) {
 	}
 	next := n2.succeed(t, 1)
 	for _, g := range []*survivor{g2, g3} {
-		p := g.join(t, next, false)
-		awaitTrue(t, "the guest's frames", func() bool { return p.Stats().Received > 0 })
+		g.join(t, next, false)
 		next.guests = append(next.guests, g.guest)
+	}
+	for _, p := range clusterStats(t, next).Ports {
+		if p.Received > 0 {
+			t.Errorf("%d frames of nic %s have left its socket before the peers were known", p.Received, p.PortKey)
+		}
 	}
 	next.meet(t, peers)
 	n1.meet(t, peers)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"sync"
 	"sync/atomic"
 
@@ -227,12 +228,20 @@ func (u *uplink) releaseSome(epoch uint64, kept []frame.Frame) (_ []frame.Frame,
 	return nil, true
 }
 
-// read switches incoming frames until the uplink ends.
+// read switches incoming frames, from when the peers are known until the uplink ends or is frozen.
 func (u *uplink) read() {
+	select {
+	case <-u.network.cluster.peered:
+	case <-u.done:
+		return
+	}
 	buf := make([]byte, frame.Max+1)
 	for {
 		n, err := u.device.Read(buf)
 		if err != nil {
+			if errors.Is(err, os.ErrDeadlineExceeded) { // see stopIntake
+				return
+			}
 			select {
 			case <-u.done:
 			default:

@@ -27,10 +27,15 @@ func With(c syscall.Conn, use func(fd int) error) error {
 }
 
 // Copy duplicates the descriptor of c. The caller must close the duplicate. It is close-on-exec.
-func Copy(c syscall.Conn) (fd int, err error) {
+func Copy(c syscall.Conn) (fd int, err error) { return duplicate(c, unix.F_DUPFD_CLOEXEC) }
+
+// Inheritable is Copy for a duplicate that stays open across execve(2).
+func Inheritable(c syscall.Conn) (fd int, err error) { return duplicate(c, unix.F_DUPFD) }
+
+func duplicate(c syscall.Conn, command int) (fd int, err error) {
 	fd = -1
 	err = With(c, func(original int) (err error) {
-		fd, err = unix.FcntlInt(uintptr(original), unix.F_DUPFD_CLOEXEC, 0)
+		fd, err = unix.FcntlInt(uintptr(original), command, 0)
 		return err
 	})
 	return fd, err

@@ -2,6 +2,8 @@
 // queues that hold them, and the accounting of their memory.
 package frame
 
+import "fmt"
+
 const (
 	// Min is the length of an Ethernet header without payload.
 	Min = 14
@@ -23,6 +25,16 @@ type Frame struct {
 	// Flooded means that this node sends the frame to all stations of its network, because
 	// its destination is a group address or unknown.
 	Flooded bool
+}
+
+// Check returns ErrMalformed if a frame is too short or too long.
+func Check(frames ...Frame) error {
+	for _, f := range frames {
+		if len(f.Data) < Min || len(f.Data) > Max {
+			return fmt.Errorf("frame of %d bytes, want %d to %d: %w", len(f.Data), Min, Max, ErrMalformed)
+		}
+	}
+	return nil
 }
 
 // Colourless is the epoch of a frame from outside the cluster. The frame takes its colour

@@ -30,6 +30,15 @@ func (q *Queue[T]) Bytes() int { return q.bytes }
 // Preconditions: 0 <= i < Len.
 func (q *Queue[T]) At(i int) *T { return &q.ring[(q.head+i)%len(q.ring)] }
 
+// All returns a copy of the elements, in order.
+func (q *Queue[T]) All() []T {
+	all := make([]T, q.n)
+	for i := range all {
+		all[i] = *q.At(i)
+	}
+	return all
+}
+
 // PushBack appends v.
 func (q *Queue[T]) PushBack(v T) {
 	q.reserve(1)

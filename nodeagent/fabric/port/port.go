@@ -8,6 +8,7 @@ package port
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -42,6 +43,9 @@ type Config struct {
 	Gated bool   // start with the gate closed
 	Epoch uint64 // the guest's initial colour
 
+	// Ready is closed when Switch may be called. Until then, the guest's frames stay in its
+	// socket. If it is nil, they are switched at once.
+	Ready <-chan struct{}
 	// Switch forwards frames of the guest, in order. It may block.
 	Switch func(from *Port, frames []frame.Frame)
 	// Detached is called once, when the port has ended.
@@ -93,7 +97,8 @@ type Port struct {
 	detach   sync.Once
 	closeErr error // written inside detach
 
-	busy atomic.Bool // the reader has, or may have, a frame that is not switched yet
+	readerEnded chan struct{} // closed by the reader
+	busy        atomic.Bool   // the reader has, or may have, a frame that is not switched yet
 
 	// epoch is the guest's colour, which marks the frames that it sends: the epoch of the
 	// last cut that the guest has passed. It changes under mu, while the guest is stopped
@@ -131,7 +136,7 @@ func New(cfg Config) (*Port, error) {
 		return nil, err
 	}
 	p := &Port{
-		cfg: cfg, wire: w, done: make(chan struct{}),
+		cfg: cfg, wire: w, done: make(chan struct{}), readerEnded: make(chan struct{}),
 		queue: frame.NewQueue[frame.Frame](cfg.Memory), early: early{frames: frame.NewQueue[frame.Frame](cfg.Memory)},
 		held: map[heldFlow]int{},
 	}
@@ -189,9 +194,17 @@ func (p *Port) Detach() error {
 	return p.closeErr
 }
 
-// read switches the frames that the guest sends until the port is detached.
+// read switches the frames that the guest sends until Detach or StopReading is called.
 func (p *Port) read() {
 	defer p.workers.Done()
+	defer close(p.readerEnded)
+	if p.cfg.Ready != nil {
+		select {
+		case <-p.cfg.Ready:
+		case <-p.done:
+			return
+		}
+	}
 	in, buffers := newInBatch()
 	working := p.busy.Store
 	frames := make([]frame.Frame, 0, batchSize)
@@ -199,7 +212,9 @@ func (p *Port) read() {
 		n, err := p.wire.receive(&in, working)
 		if err != nil {
 			p.busy.Store(false)
-			p.ended("receive from guest", err)
+			if !errors.Is(err, os.ErrDeadlineExceeded) {
+				p.ended("receive from guest", err)
+			}
 			return
 		}
 		p.Counters.Received.Add(uint64(n))

@@ -58,6 +58,24 @@ type Counters struct {
 	Runt, Giant, Stalled, Socket, Closed, Overtaken atomic.Uint64
 }
 
+// set is the inverse of Port.Stats.
+func (c *Counters) set(s Stats) {
+	c.Received.Store(s.Received)
+	c.Sent.Store(s.Sent)
+	c.Held.Store(s.Held)
+	c.Recorded.Store(s.Recorded)
+	c.Early.Store(s.Early)
+	c.Reclaimed.Store(s.Reclaimed)
+	c.Injected.Store(s.Injected)
+	c.Spoofed.Store(s.Spoofed)
+	c.Runt.Store(s.Dropped.Runt)
+	c.Giant.Store(s.Dropped.Giant)
+	c.Stalled.Store(s.Dropped.Stalled)
+	c.Socket.Store(s.Dropped.Socket)
+	c.Closed.Store(s.Dropped.Closed)
+	c.Overtaken.Store(s.Dropped.Overtaken)
+}
+
 // Stats returns the port's counters.
 func (p *Port) Stats() Stats {
 	c := &p.Counters

@@ -1,0 +1,81 @@
+package link
+
+import (
+	"fmt"
+
+	"fermata/nodeagent/fabric/frame"
+)
+
+// SenderState is a Sender's part of fabric.State. It has no connection and no held flows: the link
+// connects again as after a reset, and the peer then repeats which flows it wants held back.
+type SenderState struct {
+	Address              string
+	Number, First, Fresh uint64 // see Hello
+	Marked               uint64 // epoch of the last marker
+	Connects             uint64
+	Queue                []Pending // numbered from First on
+}
+
+// Pending is a record that the peer has not acknowledged.
+type Pending struct {
+	Epoch, Network uint64
+	Data           []byte // empty for a marker
+}
+
+// Freeze ends the link's connection and returns its state. Only Close may follow.
+//
+// Preconditions: nobody sends frames or markers over the link.
+func (l *Sender) Freeze() SenderState {
+	l.cancel()
+	<-l.ended
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := SenderState{Address: l.address, Number: l.cfg.Number, First: l.first, Fresh: l.fresh, Marked: l.marked, Connects: l.connects}
+	for _, r := range l.queue.All() {
+		s.Queue = append(s.Queue, Pending{Epoch: r.epoch, Network: r.network, Data: r.payload})
+	}
+	return s
+}
+
+// ResumeSender is NewSender for a link that an earlier process has frozen. It takes the link's
+// number, address and epoch from s.
+func ResumeSender(cfg Config, s SenderState) (*Sender, error) {
+	cfg.Number, cfg.Address, cfg.Epoch = s.Number, s.Address, s.Marked
+	l, ctx := newSender(cfg)
+	l.first, l.fresh, l.connects = s.First, s.Fresh, s.Connects
+	for _, p := range s.Queue {
+		r := record{kind: recordFrame, epoch: p.Epoch, network: p.Network, payload: p.Data}
+		if len(p.Data) == 0 {
+			r.kind = recordMarker
+		} else if err := frame.Check(frame.Frame{Data: p.Data}); err != nil {
+			return nil, fmt.Errorf("resume link to node %s: %w", cfg.To, err)
+		}
+		l.push(r)
+	}
+	go l.run(ctx)
+	return l, nil
+}
+
+// Position is the sequence number of the last record that a Receiver has processed on one link.
+type Position struct {
+	Incarnation  string
+	Number, Last uint64
+}
+
+// Positions returns the receiver's part of fabric.State.
+//
+// Preconditions: no call of Receive is in progress.
+func (r *Receiver) Positions() []Position {
+	var all []Position
+	for _, l := range r.links {
+		all = append(all, Position{Incarnation: l.incarnation, Number: l.number, Last: l.last})
+	}
+	return all
+}
+
+// SetPositions lets a new receiver continue the links of an earlier process.
+func (r *Receiver) SetPositions(all []Position) {
+	for _, p := range all[max(len(all)-keptLinks, 0):] {
+		r.links = append(r.links, progress{incarnation: p.Incarnation, number: p.Number, last: p.Last})
+	}
+}

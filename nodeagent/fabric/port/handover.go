@@ -1,0 +1,68 @@
+package port
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"fermata/nodeagent/fabric/frame"
+	"fermata/vmm/descriptor"
+)
+
+// State is a port's part of fabric.State.
+type State struct {
+	Key                 Key
+	MAC                 frame.MAC
+	FabricEnd, GuestEnd int    // descriptors
+	Epoch               uint64 // the guest's colour
+	Newest              uint64 // highest epoch of a frame sent to the guest
+	Queue               []frame.Frame
+	Stats               Stats // the counters and the gate
+}
+
+// StopReading leaves all further frames of the guest in its socket. It does not wait for the frames
+// that the reader is switching; AwaitReader does.
+func (p *Port) StopReading() error { return p.wire.arrivals.file.SetReadDeadline(time.Unix(1, 0)) }
+
+// AwaitReader waits until the reader has switched its last frame.
+func (p *Port) AwaitReader() { <-p.readerEnded }
+
+// Freeze stops sending to the guest and returns the port's state. Only Detach may follow.
+//
+// Preconditions: no cut is open, the reader has ended, and nobody sends frames to the port.
+func (p *Port) Freeze() (State, error) {
+	wasGated := p.Stats().Gated
+	if err := p.Gate(); err != nil {
+		return State{}, err
+	}
+	near, nearErr := descriptor.Inheritable(p.wire.fabricEnd)
+	far, farErr := descriptor.Inheritable(p.wire.guestEnd)
+	s := State{Key: p.cfg.Key, MAC: p.cfg.MAC, FabricEnd: near, GuestEnd: far, Epoch: p.epoch.Load(), Stats: p.Stats()}
+	s.Stats.Gated = wasGated
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.Newest, s.Queue = p.newest, p.queue.All()
+	return s, errors.Join(nearErr, farErr)
+}
+
+// Resume continues where the port of an earlier process was frozen.
+//
+// Preconditions: the port is new and gated, and Config.Ready is not closed yet.
+func (p *Port) Resume(s State) error {
+	if err := frame.Check(s.Queue...); err != nil {
+		return fmt.Errorf("resume nic %s: %w", p.cfg.Key, err)
+	}
+	p.Counters.set(s.Stats)
+	p.mu.Lock()
+	p.epoch.Store(s.Epoch)
+	p.newest = s.Newest
+	for _, fr := range s.Queue {
+		p.queue.PushBack(fr)
+		p.countFlooded(fr, 1)
+	}
+	p.mu.Unlock()
+	if !s.Stats.Gated {
+		p.Ungate()
+	}
+	return nil
+}
