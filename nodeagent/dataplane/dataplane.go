@@ -16,6 +16,7 @@ import (
 // fabric that another agent has used before, or that has replaced one that was lost.
 type Plane interface {
 	// Incarnation identifies this run of the fabric. A new run has no state of the previous one.
+	// A handover continues the run.
 	Incarnation() string
 	Clusters() (map[string]uint64, error)
 

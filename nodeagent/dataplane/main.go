@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -13,23 +12,44 @@ import (
 )
 
 // Main is the main function of the data plane process. It serves the listener that it inherited,
-// at socket, until it is no longer needed. It ignores the signals that end an agent, so the
-// process must do nothing else.
+// at socket, until it is no longer needed. It ignores the signals that end an agent and may
+// execute a successor, so the process must do nothing else.
 func Main(ctx context.Context, socket string) error {
 	// SIGPIPE: the agent that reads this process's log may have ended.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
-	f := os.NewFile(listenerFD, socket)
-	l, err := net.FileListener(f)
-	if err := errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("data plane: use descriptor %d as listener: %w; only an agent can start this process", listenerFD, err)
+	log := hclog.New(&hclog.LoggerOptions{Name: "data-plane", Output: os.Stderr})
+	listener := os.NewFile(listenerFD, socket)
+	defer listener.Close() // not earlier: a successor inherits it
+	st, err := inheritedState()
+	if err != nil {
+		return fmt.Errorf("data plane: read the state of its predecessor: %w", err)
+	}
+	for {
+		s, err := serverAt(listener, socket, log)
+		if err == nil && st != nil {
+			err = s.resume(st)
+		}
+		if err != nil {
+			return fmt.Errorf("data plane: %w", err)
+		}
+		if err := s.Serve(ctx); err != nil || s.frozen == nil {
+			return err
+		}
+		st = s.frozen
+		err = execute(append(s.successor, socket), st)
+		log.Error("cannot hand over: this build continues", "error", err)
+	}
+}
+
+// serverAt returns a server for a copy of the inherited listener.
+func serverAt(listener *os.File, socket string, log hclog.Logger) (*Server, error) {
+	l, err := net.FileListener(listener)
+	if err != nil {
+		return nil, fmt.Errorf("use descriptor %d as listener: %w; only an agent can start this process", listenerFD, err)
 	}
 	u, ok := l.(*net.UnixListener)
 	if !ok || u.Addr().String() != socket {
-		return fmt.Errorf("data plane: the inherited listener is at %s, want %s", l.Addr(), socket)
+		return nil, fmt.Errorf("the inherited listener is at %s, want %s", l.Addr(), socket)
 	}
-	s, err := NewServer(u, hclog.New(&hclog.LoggerOptions{Name: "data-plane", Output: os.Stderr}))
-	if err != nil {
-		return err
-	}
-	return s.Serve(ctx)
+	return NewServer(u, log)
 }

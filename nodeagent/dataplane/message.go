@@ -39,7 +39,7 @@ const (
 )
 
 // protocolVersion must change whenever an older process would misunderstand a request. An agent
-// that finds a process of another version replaces it.
+// that finds a process of another version ends it, unless the process can hand over.
 const protocolVersion = 1
 
 // op names a request.
@@ -47,10 +47,12 @@ type op string
 
 // The requests. hello is the first on every connection. Without a session token it begins a
 // session, which ends with that connection. With a token, it opens a connection for calls. All
-// versions understand end. The others are methods of Plane; "lives" is Clusters.
+// versions understand end. hand-over also takes the place of hello and must not change with the
+// version; builds that lack it refuse it. The others are methods of Plane; "lives" is Clusters.
 const (
 	opHello        op = "hello"
 	opEnd          op = "end"
+	opHandOver     op = "hand-over"
 	opClusters     op = "lives"
 	opContinue     op = "continue-cluster"
 	opRemove       op = "remove-cluster"
@@ -79,9 +81,10 @@ const (
 type request struct {
 	Op op `json:"op"`
 
-	Version  int      `json:"version,omitempty"` // for hello
+	Version  int      `json:"version,omitempty"` // for hello; for hand-over: the successor's stateVersion
 	Session  string   `json:"session,omitempty"` // for hello
-	Settings Settings `json:"settings,omitzero"` // for a hello that begins a session
+	Settings Settings `json:"settings,omitzero"` // for a hello that begins a session, and for hand-over
+	Command  []string `json:"command,omitempty"` // for hand-over: see Config
 
 	Cluster string           `json:"cluster,omitempty"`
 	Network string           `json:"network,omitempty"`
@@ -111,7 +114,7 @@ type reply struct {
 	Version     int    `json:"version,omitempty"`
 	Session     string `json:"session,omitempty"`
 	Incarnation string `json:"incarnation,omitempty"`
-	PID         int    `json:"pid,omitempty"` // for hello and end: the data plane's PID
+	PID         int    `json:"pid,omitempty"` // for hello, end and hand-over: the data plane's PID
 
 	Clusters map[string]uint64    `json:"lives,omitempty"`
 	Stats    *fabric.ClusterStats `json:"stats,omitempty"`
@@ -146,7 +149,7 @@ var codes = []struct {
 	{"unknown-cluster", fabric.ErrUnknownCluster}, {"unknown-network", fabric.ErrUnknownNetwork}, {"unknown-nic", fabric.ErrUnknownNIC},
 	{"exists", fabric.ErrExists}, {"closed", fabric.ErrClosed}, {"malformed", fabric.ErrMalformed},
 	{"other-settings", errOtherSettings}, {"other-version", errOtherVersion},
-	{"too-large", errTooLarge},
+	{"too-large", errTooLarge}, {"same-build", errSameBuild},
 }
 
 // wireError is an error as it is sent to the agent. Its codes make errors.Is work there.

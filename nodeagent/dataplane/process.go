@@ -54,8 +54,10 @@ func Command() ([]string, error) {
 // NewClient returns a client that is not connected yet.
 func NewClient(cfg Config) *Client { return &Client{cfg: cfg, callBudget: callBudget} }
 
-// Connect takes over the running data plane with all its state, or starts one. If the running
-// one has other settings or another version, Connect replaces it, and the frames in it are lost.
+// Connect takes over the running data plane with all its state, or starts one. A data plane that
+// runs another binary than Config.Command first hands over to that one. If the handover fails, or
+// the data plane has other settings or still another version, Connect replaces it, and the frames
+// in it are lost.
 //
 // Preconditions: no other agent uses the directory.
 func (c *Client) Connect(ctx context.Context) error {
@@ -63,11 +65,11 @@ func (c *Client) Connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, connectBudget, errLate)
 	defer cancel()
 	socket := filepath.Join(c.cfg.Dir, socketName)
-	a, err := c.takeOver(ctx, socket)
+	a, err := c.upgrade(ctx, socket)
 	switch {
 	case err == nil:
 		c.cfg.Logger.Info("connected to the running data plane", "pid", a.pid, "incarnation", a.incarnation)
-	case errors.Is(err, errOtherSettings), errors.Is(err, errOtherVersion):
+	case errors.Is(err, errOtherSettings), errors.Is(err, errOtherVersion), errors.Is(err, errHandoverFailed):
 		c.cfg.Logger.Warn("replacing the data plane: frames in it are lost", "reason", err)
 		if err := endProcess(ctx, socket); err != nil {
 			return err
@@ -179,12 +181,17 @@ func endProcess(ctx context.Context, socket string) error {
 	if err != nil {
 		return fmt.Errorf("end data plane at %s: %w", socket, explainLate(err, socket, "does not answer"))
 	}
-	pidfd, err := unix.PidfdOpen(answer.PID, 0)
+	return awaitEnd(ctx, socket, answer.PID)
+}
+
+// awaitEnd waits until the process that has served a socket has ended.
+func awaitEnd(ctx context.Context, socket string, pid int) error {
+	pidfd, err := unix.PidfdOpen(pid, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("wait for the end of the data plane (process %d): %w", answer.PID, err)
+		return fmt.Errorf("wait for the end of the data plane (process %d): %w", pid, err)
 	}
 	defer unix.Close(pidfd)
 	p := process{pidfd: pidfd}

@@ -36,21 +36,25 @@ const (
 // Concurrency: safe for use by several goroutines.
 type Server struct {
 	listener    *net.UnixListener // immutable
-	inode       os.FileInfo       // immutable; of the socket's path
+	inode       uint64            // immutable after resume; of the socket's path
 	log         hclog.Logger      // immutable
-	incarnation string            // immutable
+	incarnation string            // immutable after resume
 	needlessFor time.Duration     // immutable; needlessFor outside tests
 	lookEvery   time.Duration     // immutable; lookEvery outside tests
 	end         context.CancelFunc
 
-	work sync.WaitGroup // connections, and the fabric
+	work   sync.WaitGroup // connections, and lookRound
+	frozen *state         // for the successor; set by Serve when it returns
 
-	mu       sync.Mutex
-	settings Settings              // guarded by mu; of the fabric
-	fabric   *fabric.Fabric        // guarded by mu; nil before the first agent
-	session  *session              // guarded by mu; nil: no agent
-	guests   map[guestKey]*process // guarded by mu
-	needed   time.Time             // guarded by mu; when an agent or a running guest was last seen
+	mu        sync.Mutex
+	settings  Settings              // guarded by mu; of the fabric
+	fabric    *fabric.Fabric        // guarded by mu; nil before the first agent
+	links     net.Listener          // guarded by mu; the fabric's
+	endFabric func()                // guarded by mu; see runFabric
+	successor []string              // guarded by mu; command to hand over to; nil: none
+	session   *session              // guarded by mu; nil: no agent
+	guests    map[guestKey]*process // guarded by mu
+	needed    time.Time             // guarded by mu; when an agent or a running guest was last seen
 }
 
 type guestKey struct{ cluster, guest string }
@@ -64,7 +68,7 @@ type session struct {
 // NewServer returns a data plane that serves a listener. It accepts only agents that run as the
 // same user.
 func NewServer(l *net.UnixListener, log hclog.Logger) (*Server, error) {
-	info, err := os.Stat(l.Addr().String())
+	inode, err := inodeOf(l)
 	if err != nil {
 		return nil, fmt.Errorf("check the data plane's socket: %w", err)
 	}
@@ -73,9 +77,18 @@ func NewServer(l *net.UnixListener, log hclog.Logger) (*Server, error) {
 		return nil, err
 	}
 	return &Server{
-		listener: l, inode: info, log: log, incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
+		listener: l, inode: inode, log: log, incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
 		guests: map[guestKey]*process{}, needed: time.Now(),
 	}, nil
+}
+
+// inodeOf returns the inode that is now at the path of a listener.
+func inodeOf(l *net.UnixListener) (uint64, error) {
+	info, err := os.Stat(l.Addr().String())
+	if err != nil {
+		return 0, err
+	}
+	return info.Sys().(*syscall.Stat_t).Ino, nil
 }
 
 func newToken() (string, error) {
@@ -86,14 +99,17 @@ func newToken() (string, error) {
 	return hex.EncodeToString(b), nil
 }
 
-// Serve runs the data plane until an agent ends it, ctx ends, or it is no longer needed. It
-// returns when all its goroutines have ended.
+// Serve runs the data plane until an agent ends it or asks for a handover, ctx ends, or it is no
+// longer needed. It returns when all its goroutines have ended.
 func (s *Server) Serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	s.end = func() { cancel(nil) }
 	defer s.end()
 	release := context.AfterFunc(ctx, func() { _ = s.listener.Close() })
 	defer release()
+	if s.fabric != nil { // resumed
+		s.runFabric(ctx, cancel)
+	}
 	s.work.Go(func() { s.lookRound(ctx) })
 	for {
 		u, aerr := s.listener.AcceptUnix()
@@ -112,13 +128,19 @@ func (s *Server) Serve(ctx context.Context) error {
 	s.work.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	var err error
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+		err = cause
+	} else if s.successor != nil {
+		s.frozen, err = s.freeze()
+	}
+	if s.fabric != nil {
+		s.endFabric()
+	}
 	for _, p := range s.guests {
 		p.close()
 	}
-	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
-		return cause
-	}
-	return nil
+	return err
 }
 
 func closeAccepted(u *net.UnixConn) {
@@ -151,8 +173,8 @@ func (s *Server) lookRound(ctx context.Context) {
 func (s *Server) needless() string {
 	// Without the socket's path, no agent can find the process. The next agent starts
 	// another one.
-	info, err := os.Stat(s.listener.Addr().String())
-	orphaned := err != nil || !os.SameFile(info, s.inode)
+	inode, err := inodeOf(s.listener)
+	orphaned := err != nil || inode != s.inode
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.session != nil {
@@ -207,6 +229,14 @@ func (s *Server) serve(ctx context.Context, c *conn, fail context.CancelCauseFun
 	if c.hasNews() {
 		// The agent has given up and closed the connection, while this process was
 		// stopped. Its hello must not end the session of an agent that came later.
+		return
+	}
+	if hello.Op == opHandOver {
+		err := s.agree(hello)
+		_ = c.write(reply{Error: wireErrorOf(err), PID: os.Getpid()}, nil) // the handover needs no agent
+		if err == nil {
+			_ = s.listener.Close() // ends Serve; new connections wait for the successor
+		}
 		return
 	}
 	ses, err := s.admit(ctx, hello, c, fail)
@@ -268,8 +298,9 @@ func (s *Server) start(ctx context.Context, settings Settings, fail context.Canc
 	if s.fabric != nil && s.settings.fixed() != settings.fixed() {
 		return errOtherSettings
 	}
-	s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
 	if s.fabric != nil {
+		s.settings = settings
+		s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
 		s.fabric.SetTotalBytes(settings.FrameBytes)
 		return nil
 	}
@@ -277,21 +308,43 @@ func (s *Server) start(ctx context.Context, settings Settings, fail context.Canc
 	if err != nil {
 		return err
 	}
+	if err := s.makeFabric(settings, l); err != nil {
+		return err
+	}
+	s.runFabric(ctx, fail)
+	return nil
+}
+
+// makeFabric creates the fabric. It takes ownership of the listener for links.
+//
+// Preconditions: mu is held, or there is no connection yet. The same holds for runFabric.
+func (s *Server) makeFabric(settings Settings, l net.Listener) error {
+	s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
 	cfg, err := settings.fabricConfig(s.incarnation, l, s.log.Named("fabric"))
-	var f *fabric.Fabric
 	if err == nil {
-		f, err = fabric.New(cfg)
+		s.fabric, err = fabric.New(cfg)
 	}
 	if err != nil {
 		return errors.Join(err, l.Close())
 	}
-	s.settings, s.fabric = settings, f
-	s.work.Go(func() {
-		if err := f.Run(ctx); err != nil {
+	s.settings, s.links = settings, l
+	return nil
+}
+
+// runFabric runs the fabric until endFabric is called. It outlasts ctx, so that it can be frozen when
+// the last call has ended.
+func (s *Server) runFabric(ctx context.Context, fail context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := s.fabric.Run(ctx); err != nil {
 			fail(err)
 		}
 	})
-	return nil
+	s.endFabric = func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func listen(ctx context.Context, address string) (l net.Listener, err error) {
