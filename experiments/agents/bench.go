@@ -39,7 +39,6 @@ var nodes = map[string]string{guests.Name(2): "n1", guests.Name(3): "n2"}
 type bench struct {
 	*labrun.Scratch
 	builds  string // directory of binaries
-	build   build  // what agents run at present
 	points  string // directory in which running processes look for failpoints
 	outside *labrun.Outsider
 	endings int
@@ -56,7 +55,7 @@ func newBench(ctx context.Context, o options, cells []cell, note func(string, ..
 			return nil, err
 		}
 	}
-	if err := b.install(buildFirst); err != nil {
+	if err := b.install(buildFirst, nil); err != nil {
 		return nil, err
 	}
 	note("booting guests")
@@ -172,15 +171,19 @@ func (b *bench) rollback(ctx context.Context) error {
 	return b.Command(ctx, io.Discard, nil, append([]string{commandRollback, clusterName}, placement()...)...)
 }
 
-// install makes agents run a build from their next start on.
-func (b *bench) install(next build) error {
-	switch next {
-	case buildSame:
+// install makes agents run a build from their next start on. If the node whose agent ends is already
+// running that binary, install goes back to the first build.
+func (b *bench) install(next build, running os.FileInfo) error {
+	if next == buildSame {
 		return nil
-	case b.build:
+	}
+	binary, err := os.Stat(filepath.Join(b.builds, string(next)))
+	if err != nil {
+		return err
+	}
+	if os.SameFile(binary, running) {
 		next = buildFirst
 	}
-	b.build = next
 	if err := os.Remove(b.installed()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -191,12 +194,20 @@ func (b *bench) install(next build) error {
 // process knows its binary by the path without symbolic links.
 func (b *bench) installed() string { return filepath.Join(b.builds, "fermata") }
 
+// plane returns the process of a node's data plane, and the binary that it runs.
+func (b *bench) plane(node string) (pid int, binary os.FileInfo, err error) {
+	if pid, err = b.DataPlanePID(node); err == nil {
+		binary, err = os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
+	}
+	return pid, binary, err
+}
+
 // outcome is the result of one ending.
 type outcome struct {
 	pulse     pulse // of the guest with the longest silence; zero during restarts
 	completed bool  // the interrupted command succeeded all the same
 	next      bool  // the next checkpoint succeeded at once
-	plane     bool  // the node has another data plane
+	plane     bool  // the node's data plane is another process or runs another build
 }
 
 // try ends one agent and waits until the next one serves.
@@ -204,11 +215,11 @@ func (b *bench) try(ctx context.Context, c cell) (o outcome, err error) {
 	node := []string{"n1", "n2"}[b.endings%2]
 	undone := b.endings/2%2 == 1
 	b.endings++
-	if err := b.install(c.ending.build); err != nil {
+	pid, before, err := b.plane(node)
+	if err != nil {
 		return o, err
 	}
-	before, err := b.DataPlanePID(node)
-	if err != nil {
+	if err := b.install(c.ending.build, before); err != nil {
 		return o, err
 	}
 	replaceAgent := func() (err error) {
@@ -223,11 +234,11 @@ func (b *bench) try(ctx context.Context, c cell) (o outcome, err error) {
 	if err != nil {
 		return o, fmt.Errorf("%s in phase %s: %w", c.ending.name, c.phase.name, err)
 	}
-	after, err := b.DataPlanePID(node)
+	pidAfter, after, err := b.plane(node)
 	if err != nil {
 		return o, err
 	}
-	o.plane = after != before
+	o.plane = pidAfter != pid || !os.SameFile(after, before)
 	// After a rollback, guests repeat what they have sent since the last commit. The outsider then
 	// notices if it has got some of that before. But a rollback also creates new guests, which
 	// would hide an agent that has lost its own. So only every other pair of endings has one.

@@ -25,7 +25,7 @@ const (
 )
 
 // versionLine is the line of dataplane/message.go with the version of the protocol between an agent
-// and its data plane. An agent replaces a data plane that speaks another version.
+// and its data plane. An agent cannot use a data plane that speaks another version.
 const versionLine = "const protocolVersion = "
 
 // make builds a binary in a directory, unless it is there.

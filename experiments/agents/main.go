@@ -54,7 +54,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	quick := fs.Bool("quick", false, "end only a few agents: shows that the experiment works, but proves little")
 	fs.IntVar(&o.kills, "kills", 100, "number of agents to kill")
 	fs.IntVar(&o.upgrades, "upgrades", 100, "number of agents to replace by another build")
-	fs.IntVar(&o.replacements, "replacements", 10, "number of agents to replace by a build that also replaces the data plane")
+	fs.IntVar(&o.replacements, "replacements", 10, "number of agents to replace by a build with another version of the data plane's protocol")
 	fs.DurationVar(&o.limit, "for", 0, "end no more agents after this time, and print the result so far; 0 means no limit")
 	fs.IntVar(&o.rate, "rate", 60, "datagrams per second from each guest to each receiver on each wire")
 	list := fs.String("phases", "", "comma-separated `list` of phases, such as "+quickPhases+" (default all)")
@@ -152,19 +152,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return err
 	}
 	note := result.Notes(stderr)
-	// Replacements lose datagrams, so they have guests of their own.
-	for _, cells := range [][]cell{
-		slices.Concat(spread(kill, o.kills, o.phases), spread(upgrade, o.upgrades, o.phases)),
-		spread(replace, o.replacements, o.phases),
-	} {
-		if len(cells) == 0 {
-			continue
-		}
-		rows, err := measure(ctx, o, cells, note, stderr)
-		if err != nil {
-			return err
-		}
-		doc.Rows = append(doc.Rows, rows...)
+	cells := slices.Concat(spread(kill, o.kills, o.phases), spread(upgrade, o.upgrades, o.phases), spread(replace, o.replacements, o.phases))
+	if doc.Rows, err = measure(ctx, o, cells, note, stderr); err != nil {
+		return err
 	}
 	doc.Goals = goals(doc.Rows)
 	return doc.Print(stdout, o.json, columns)
@@ -304,6 +294,7 @@ const longerMS = 50
 
 func goals(rows []row) (all []result.Goal) {
 	var usual, worst row
+	kept := 0
 	for _, r := range rows {
 		switch {
 		case r.Ending == nothingEnded:
@@ -315,9 +306,12 @@ func goals(rows []row) (all []result.Goal) {
 				result.AtMost(r.Ending+": leaked before a commit", 0, float64(r.Leaked)),
 				result.AtMost(r.Ending+": next checkpoints that failed", 0, float64(r.NextFailed)))
 			worst = worst.with(r)
+		case r.Ending != kill.name:
+			kept += r.Endings - r.Planes
 		}
 	}
 	return append(all,
+		result.AtMost("upgrades that kept the earlier data plane", 0, float64(kept)),
 		result.AtMost("longest silence of a guest, beyond the usual one, ms", longerMS, worst.SilenceMS-usual.SilenceMS),
 		result.AtMost("longest pause of a guest, beyond that of a checkpoint, ms", longerMS, worst.StoodMS-usual.StoodMS))
 }

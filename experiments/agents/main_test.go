@@ -10,7 +10,8 @@ import (
 )
 
 // TestRun_Quick kills and upgrades a few agents under traffic. No datagram may be lost, duplicated,
-// reordered or leaked, and the next checkpoint must always succeed.
+// reordered or leaked, and the next checkpoint must always succeed. Only the upgrade replaces a data
+// plane.
 func TestRun_Quick(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots guests")
@@ -18,8 +19,11 @@ func TestRun_Quick(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.NetNS, mustrun.GuestImage)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t))
 	for _, r := range doc.Rows {
-		if r.bad()+r.Leaked != 0 || r.NextFailed != 0 || r.Planes != 0 {
+		if r.bad()+r.Leaked != 0 || r.NextFailed != 0 {
 			t.Errorf("%+v: want no errors", r)
+		}
+		if want := one(r.Ending != kill.name); r.Planes != want {
+			t.Errorf("%+v: want %d data planes replaced", r, want)
 		}
 	}
 	total := doc.Rows[len(doc.Rows)-1]
@@ -81,6 +85,7 @@ func TestGoals_NoticeEachError(t *testing.T) {
 		"leaked":             func(r *row) { r.Leaked = 1 },
 		"silent":             func(r *row) { r.SilenceMS = 71 },
 		"paused":             func(r *row) { r.StoodMS = 55 },
+		"data plane kept":    func(r *row) { r.Ending, r.Phase = upgrade.name, "idle" },
 		"no next checkpoint": func(r *row) { r.NextFailed = 1 },
 	} {
 		r := good

@@ -56,7 +56,7 @@ type ending struct {
 var (
 	kill    = ending{"kill", syscall.SIGKILL, "kill", buildSame}
 	upgrade = ending{"upgrade", syscall.SIGTERM, "term", buildOther}
-	// replace is an upgrade to a build that cannot use the running data plane.
+	// replace is an upgrade to a build that cannot use the running data plane before its handover.
 	replace = ending{"upgrade with data plane", syscall.SIGTERM, "term", buildOtherPlane}
 )
 
