@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strconv"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -23,6 +24,10 @@ import (
 
 // stateEnv is the environment variable that holds the descriptor of the state's file.
 const stateEnv = "FERMATA_DATA_PLANE_STATE"
+
+// bytesPerBudget is the memory of frames for which a handover gets the budget of one more call. It is
+// low, because killing a successor that is only slow would lose these frames.
+const bytesPerBudget = 64 << 20
 
 var (
 	// errSameBuild means that the process already runs the binary that the agent names.
@@ -60,26 +65,28 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 		return c.takeOver(ctx, socket)
 	}
 	c.cfg.Logger.Info("the data plane hands over to this build", "pid", answer.PID)
-	return c.awaitSuccessor(ctx, socket, con, answer.PID)
+	return c.awaitSuccessor(ctx, socket, con, answer.PID, c.callBudget*time.Duration(1+answer.FrameBytes/bytesPerBudget))
 }
 
 // awaitSuccessor begins a session with the successor of a process that has agreed to a handover on
 // old.
-func (c *Client) awaitSuccessor(ctx context.Context, socket string, old *conn, pid int) (*clientSession, error) {
+func (c *Client) awaitSuccessor(ctx context.Context, socket string, old *conn, pid int, budget time.Duration) (*clientSession, error) {
 	p, err := os.FindProcess(pid) // holds a pidfd, so that Kill cannot hit another process
 	if err != nil {
 		return nil, err
 	}
 	defer p.Release()
-	waiting, cancel := context.WithTimeoutCause(ctx, c.callBudget, errLate)
+	waiting, cancel := context.WithTimeoutCause(ctx, budget, errLate)
 	defer cancel()
 	release := context.AfterFunc(waiting, old.close)
 	defer release()
 	_, _ = old.read(&reply{}) // the connection ends when only the successor accepts new ones
-	a, cause := c.takeOver(waiting, socket)
+	a, cause := begin(waiting, socket, c.cfg.Settings)
 	if cause == nil || ctx.Err() != nil {
 		return a, cause
 	}
+	ctx, cancel = context.WithTimeoutCause(ctx, endBudget, errLate)
+	defer cancel()
 	if err = p.Kill(); err == nil {
 		err = awaitEnd(ctx, socket, pid)
 	}
@@ -90,33 +97,33 @@ func (c *Client) awaitSuccessor(ctx context.Context, socket string, old *conn, p
 }
 
 // agree notes the successor that an agent asks for, or returns the reason for a refusal.
-func (s *Server) agree(r request) error {
+func (s *Server) agree(r request) (frameBytes int64, err error) {
 	if len(r.Command) == 0 {
-		return fmt.Errorf("handover without a command: %w", fabric.ErrMalformed)
+		return 0, fmt.Errorf("handover without a command: %w", fabric.ErrMalformed)
 	}
 	path, err := exec.LookPath(r.Command[0])
 	if err != nil {
-		return err
+		return 0, err
 	}
 	next, nextErr := os.Stat(path)
 	own, ownErr := os.Stat("/proc/self/exe") // also works if the binary was removed
 	if err := errors.Join(nextErr, ownErr); err != nil {
-		return err
+		return 0, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case os.SameFile(own, next):
-		return errSameBuild
+		return 0, errSameBuild
 	case r.Version != stateVersion:
-		return fmt.Errorf("its state has version %d, the successor reads version %d", stateVersion, r.Version)
+		return 0, fmt.Errorf("its state has version %d, the successor reads version %d", stateVersion, r.Version)
 	case s.fabric == nil || s.settings.fixed() != r.Settings.fixed():
-		return errOtherSettings
+		return 0, errOtherSettings
 	case s.fabric.Used() > maxState/2:
-		return fmt.Errorf("it holds %d bytes of frames, limit %d", s.fabric.Used(), maxState/2)
+		return 0, fmt.Errorf("it holds %d bytes of frames, limit %d", s.fabric.Used(), maxState/2)
 	}
 	s.successor = append([]string{path}, r.Command[1:]...)
-	return nil
+	return s.fabric.Used(), nil
 }
 
 // freeze stops the fabric and returns the state for the successor.

@@ -114,7 +114,8 @@ type reply struct {
 	Version     int    `json:"version,omitempty"`
 	Session     string `json:"session,omitempty"`
 	Incarnation string `json:"incarnation,omitempty"`
-	PID         int    `json:"pid,omitempty"` // for hello, end and hand-over: the data plane's PID
+	PID         int    `json:"pid,omitempty"`         // for hello, end and hand-over: the data plane's PID
+	FrameBytes  int64  `json:"frame_bytes,omitempty"` // for hand-over: the memory of its frames
 
 	Clusters map[string]uint64    `json:"lives,omitempty"`
 	Stats    *fabric.ClusterStats `json:"stats,omitempty"`

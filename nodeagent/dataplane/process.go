@@ -26,7 +26,7 @@ const (
 	// listenerFD is the descriptor of the listener that the process inherits: the first of
 	// exec.Cmd's ExtraFiles.
 	listenerFD = 3
-	// connectBudget bounds Connect, which may have to end one process and start another.
+	// connectBudget bounds the time that Connect takes to end one process and start another.
 	connectBudget = 30 * time.Second
 	// endBudget bounds the wait for the end of a process, which first closes all its
 	// connections.
@@ -62,10 +62,10 @@ func NewClient(cfg Config) *Client { return &Client{cfg: cfg, callBudget: callBu
 // Preconditions: no other agent uses the directory.
 func (c *Client) Connect(ctx context.Context) error {
 	c.Close()
-	ctx, cancel := context.WithTimeoutCause(ctx, connectBudget, errLate)
-	defer cancel()
 	socket := filepath.Join(c.cfg.Dir, socketName)
 	a, err := c.upgrade(ctx, socket)
+	ctx, cancel := context.WithTimeoutCause(ctx, connectBudget, errLate)
+	defer cancel()
 	switch {
 	case err == nil:
 		c.cfg.Logger.Info("connected to the running data plane", "pid", a.pid, "incarnation", a.incarnation)

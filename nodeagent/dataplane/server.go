@@ -232,8 +232,8 @@ func (s *Server) serve(ctx context.Context, c *conn, fail context.CancelCauseFun
 		return
 	}
 	if hello.Op == opHandOver {
-		err := s.agree(hello)
-		_ = c.write(reply{Error: wireErrorOf(err), PID: os.Getpid()}, nil) // the handover needs no agent
+		frameBytes, err := s.agree(hello)
+		_ = c.write(reply{Error: wireErrorOf(err), PID: os.Getpid(), FrameBytes: frameBytes}, nil) // the handover needs no agent
 		if err == nil {
 			_ = s.listener.Close() // ends Serve; new connections wait for the successor
 		}

@@ -1,17 +1,22 @@
 package dataplane
 
 import (
+	"bufio"
 	"encoding/binary"
 	"encoding/gob"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fabric/frame"
 )
 
 // The format of the state that a data plane passes to its successor. All integers are little-endian.
-// The checksum covers the body, which is a state in the encoding of package gob.
+// The checksum covers the body. That is a state in the encoding of package gob, but without the bytes
+// of its frames, which gob would copy several times. They follow in the order of
+// fabric.State.FrameData, each after its length as a u32.
 //
 //	0       8         12       16      24        24+n
 //	+-------+---------+--------+-------+---------+
@@ -28,6 +33,8 @@ const (
 	// maxState bounds the body. A process whose frames take more than half of it refuses a
 	// handover.
 	maxState = 2 * fabric.DefaultTotalBytes
+	// stateBuffer is the number of bytes that one system call moves.
+	stateBuffer = 256 << 10
 )
 
 // state is everything that a data plane passes to its successor, except for the socket on which it
@@ -51,7 +58,7 @@ type guestState struct {
 
 func writeState(w io.WriterAt, s *state) error {
 	body, sum := io.NewOffsetWriter(w, stateHeader), crc32.NewIEEE()
-	if err := gob.NewEncoder(io.MultiWriter(body, sum)).Encode(s); err != nil {
+	if err := writeBody(bufio.NewWriterSize(io.MultiWriter(body, sum), stateBuffer), s); err != nil {
 		return err
 	}
 	n, err := body.Seek(0, io.SeekCurrent)
@@ -88,9 +95,43 @@ func readState(r io.ReaderAt) (*state, error) {
 	if sum.Sum32() != binary.LittleEndian.Uint32(h[12:]) {
 		return nil, fmt.Errorf("checksum does not match: %w", fabric.ErrMalformed)
 	}
+	return readBody(bufio.NewReaderSize(io.NewSectionReader(r, stateHeader, int64(n)), stateBuffer))
+}
+
+// writeBody changes s only until it returns.
+func writeBody(w *bufio.Writer, s *state) error {
+	places := s.Fabric.FrameData()
+	frames := make([][]byte, len(places))
+	for i, place := range places {
+		frames[i], *place = *place, nil
+	}
+	err := gob.NewEncoder(w).Encode(s)
+	for i, data := range frames {
+		*places[i] = data
+		// Flush returns the errors of these writes.
+		_, _ = w.Write(binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(len(data))))
+		_, _ = w.Write(data)
+	}
+	return errors.Join(err, w.Flush())
+}
+
+func readBody(r *bufio.Reader) (*state, error) {
 	var s state
-	if err := gob.NewDecoder(io.NewSectionReader(r, stateHeader, int64(n))).Decode(&s); err != nil {
+	if err := gob.NewDecoder(r).Decode(&s); err != nil {
 		return nil, err
+	}
+	var n uint32
+	for _, place := range s.Fabric.FrameData() {
+		if err := binary.Read(r, binary.LittleEndian, &n); err != nil {
+			return nil, err
+		}
+		if n > frame.Max {
+			return nil, fmt.Errorf("frame of %d bytes, limit %d: %w", n, frame.Max, fabric.ErrMalformed)
+		}
+		*place = make([]byte, n)
+		if _, err := io.ReadFull(r, *place); err != nil {
+			return nil, err
+		}
 	}
 	return &s, nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
@@ -53,6 +54,38 @@ type learntState struct {
 	Outside bool
 	Node    string
 	Age     time.Duration
+}
+
+// FrameData returns the places of the bytes of all frames, in an order that is part of the format.
+func (s *State) FrameData() (all []*[]byte) {
+	add := func(queue []frame.Frame) {
+		for i := range queue {
+			all = append(all, &queue[i].Data)
+		}
+	}
+	for _, c := range byName(s.Clusters) {
+		for _, l := range byName(c.Senders) {
+			for i := range l.Queue {
+				all = append(all, &l.Queue[i].Data)
+			}
+		}
+		for _, n := range byName(c.Networks) {
+			for _, p := range n.Ports {
+				add(p.Queue)
+			}
+			if n.Uplink != nil {
+				add(n.Uplink.Queue)
+			}
+		}
+	}
+	return all
+}
+
+func byName[T any](m map[string]T) (values []T) {
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		values = append(values, m[name])
+	}
+	return values
 }
 
 // Freeze abandons open cuts, stops all frames and returns the fabric's state. Each frame is then in
