@@ -18,6 +18,7 @@ import (
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/port"
 	"fermata/protocol/api"
+	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
 )
 
@@ -123,7 +124,7 @@ type observer struct {
 func (b *bench) observe(guests int) *observer {
 	b.t.Helper()
 	o := &observer{out: make(chan []byte), gone: make(chan struct{}), last: make([]time.Time, guests), longest: make([]time.Duration, guests)}
-	err := b.agent.wire.Plane.AttachUplink(fabric.UplinkConfig{Cluster: "c", Network: "net", Outside: fabric.OutsideAllow, Device: o})
+	err := b.agent.wire.Plane.AttachUplink(fabric.UplinkConfig{Cluster: "c", Network: "net", Outside: outside.Allow, Device: o})
 	if err != nil {
 		b.t.Fatal(err)
 	}

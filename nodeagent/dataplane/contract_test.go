@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 )
 
 // TestPlane runs the same tests for every kind of plane.
@@ -211,10 +212,10 @@ func holdsFramesToOutside(t *testing.T, newNode func(testing.TB, string) *planeN
 	cards := cluster(t, n)
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	must(t, err)
-	outside := os.NewFile(uintptr(fds[1]), "outside")
-	defer outside.Close()
+	bridge := os.NewFile(uintptr(fds[1]), "outside")
+	defer bridge.Close()
 	must(t, n.plane.AttachUplink(fabric.UplinkConfig{
-		Cluster: testCluster, Network: "net", Outside: fabric.OutsideHold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
+		Cluster: testCluster, Network: "net", Outside: outside.Hold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
 	}))
 	cards[0].send(99)
 	uplink := func() fabric.UplinkStats {
@@ -228,13 +229,13 @@ func holdsFramesToOutside(t *testing.T, newNode func(testing.TB, string) *planeN
 		t.Errorf("uplink %+v after a checkpoint older than the frame, want the frame still held", u)
 	}
 	n.plane.Durable(testCluster, 2)
-	must(t, outside.SetReadDeadline(time.Now().Add(testBudget)))
+	must(t, bridge.SetReadDeadline(time.Now().Add(testBudget)))
 	buf := make([]byte, 100)
-	k, err := outside.Read(buf)
+	k, err := bridge.Read(buf)
 	if err != nil || !slices.Equal(buf[:k], frameTo(1, 99, 1)) {
 		t.Errorf("outside got % x (%v), want the held frame", buf[:k], err)
 	}
-	if _, err := outside.Write(frameTo(99, 1, 7)); err != nil {
+	if _, err := bridge.Write(frameTo(99, 1, 7)); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "the frame from outside", func() bool { return slices.Equal(cards[0].got(), []uint64{7}) })

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 )
 
 // otherBuild returns the command of a copy of the test binary.
@@ -122,13 +123,13 @@ func TestHandover_KeepsFramesThatWait(t *testing.T) {
 	must(t, n.plane.Inject(testCluster, nicOf(2), [][]byte{frameTo(9, 2, 1), frameTo(9, 2, 2)}))
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	must(t, err)
-	outside := os.NewFile(uintptr(fds[1]), "outside")
-	defer outside.Close()
+	bridge := os.NewFile(uintptr(fds[1]), "outside")
+	defer bridge.Close()
 	must(t, n.plane.AttachUplink(fabric.UplinkConfig{
-		Cluster: testCluster, Network: "net", Outside: fabric.OutsideHold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
+		Cluster: testCluster, Network: "net", Outside: outside.Hold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
 	}))
 	sendIn := func(number int) {
-		_, err := outside.Write(frameTo(99, 1, uint64(number)))
+		_, err := bridge.Write(frameTo(99, 1, uint64(number)))
 		must(t, err)
 		await(t, "the frame from outside", func() bool { return len(guest.got()) == number })
 	}
@@ -160,7 +161,7 @@ func TestHandover_KeepsFramesThatWait(t *testing.T) {
 	}
 	for i := range uint64(3) {
 		got := make([]byte, 60)
-		if _, err := outside.Read(got); err != nil || !bytes.Equal(got, frameTo(1, 99, i+1)) {
+		if _, err := bridge.Read(got); err != nil || !bytes.Equal(got, frameTo(1, 99, i+1)) {
 			t.Errorf("frame %d outside: %x, %v", i+1, got, err)
 		}
 	}

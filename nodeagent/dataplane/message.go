@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
 )
 
@@ -92,7 +93,7 @@ type request struct {
 	NIC     string           `json:"nic,omitempty"`
 	MAC     net.HardwareAddr `json:"mac,omitempty"`
 	Gated   bool             `json:"gated,omitempty"`
-	Outside fabric.Outside   `json:"outside,omitempty"`
+	Outside outside.Policy   `json:"outside,omitempty"`
 	PID     int              `json:"pid,omitempty"`
 	Since   uint64           `json:"floor,omitempty"`
 	Epoch   uint64           `json:"epoch,omitempty"`

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 )
 
 // traffic has a guest send to another until stop is called, which waits for the last frame.
@@ -117,10 +118,10 @@ func TestProcess_KeepsColoursAndInjectedFrames(t *testing.T) {
 	}
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	must(t, err)
-	outside := os.NewFile(uintptr(fds[1]), "outside")
-	defer outside.Close()
+	bridge := os.NewFile(uintptr(fds[1]), "outside")
+	defer bridge.Close()
 	must(t, n.plane.AttachUplink(fabric.UplinkConfig{
-		Cluster: testCluster, Network: "net", Outside: fabric.OutsideHold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
+		Cluster: testCluster, Network: "net", Outside: outside.Hold, Device: os.NewFile(uintptr(fds[0]), "uplink"),
 	}))
 	n.plane.Durable(testCluster, 2)
 	cards[0].send(99)

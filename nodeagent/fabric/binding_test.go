@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 )
 
 // bind tells every node the NICs of the others' guests, as a specification does.
@@ -54,7 +55,7 @@ func TestBinding_OutsiderTakesNoGuestsTraffic(t *testing.T) {
 			reader, victim := all[0], all[id-1]
 			victim.send(reader.id, 100)
 			reader.await("frame of the victim", func(r []stamp) bool { return len(r) == 1 })
-			o := w.nodes[0].outside(id, fabric.OutsideAllow) // its frames have the victim's address
+			o := w.nodes[0].outside(id, outside.Allow) // its frames have the victim's address
 			o.send(reader.id)
 			reader.await("spoofed frame", func(r []stamp) bool { return len(r) == 2 })
 			w.wantAll(reader, victim)

@@ -43,7 +43,7 @@
 //	    Frames from outside the cluster never wait.
 //	F6  Frames of an earlier incarnation of a cluster are refused: both ends of a link
 //	    must agree on the epoch in which the incarnation began, and no frame is older.
-//	F7  With OutsideHold, a frame leaves the cluster only when a checkpoint is durable
+//	F7  With outside.Hold, a frame leaves the cluster only when a checkpoint is durable
 //	    whose cut its sender passed after sending it. Held frames are lost when the
 //	    cluster's incarnation or the fabric ends, as on any network.
 //	F8  A frame for a NIC of the specification goes to that NIC, whatever source

@@ -11,6 +11,7 @@ import (
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/link"
 	"fermata/nodeagent/fabric/port"
+	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
 )
 
@@ -42,7 +43,7 @@ type networkState struct {
 
 type uplinkState struct {
 	Device  int // descriptor
-	Outside Outside
+	Outside outside.Policy
 	Durable uint64
 	Queue   []frame.Frame
 	Stats   UplinkStats

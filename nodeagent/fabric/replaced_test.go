@@ -7,6 +7,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/port"
+	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
 )
 
@@ -184,7 +185,7 @@ func TestReplaced_KeptFramesArrive(t *testing.T) {
 // An uplink must hold the frames that its guest sends afterwards until the next checkpoint.
 func TestReplaced_SenderFramesAreHeld(t *testing.T) {
 	w := newWorld(t, 2, 1, 0, nil)
-	o := w.nodes[0].outside(outsiderID, fabric.OutsideHold)
+	o := w.nodes[0].outside(outsiderID, outside.Hold)
 	if _, err := w.cut(2, true, -1); err != nil {
 		t.Fatal(err)
 	}

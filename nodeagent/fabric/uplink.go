@@ -10,30 +10,14 @@ import (
 	"sync/atomic"
 
 	"fermata/nodeagent/fabric/frame"
-)
-
-// Outside is the policy for frames that guests send out of their cluster. Incoming frames
-// are delivered under every policy.
-type Outside int
-
-const (
-	// OutsideDrop drops all outgoing frames.
-	OutsideDrop Outside = iota
-	// OutsideAllow sends outgoing frames at once.
-	OutsideAllow
-	// OutsideHold holds an outgoing frame until a checkpoint that covers it is durable:
-	// one whose cut the sender passed after sending the frame. Nobody outside ever sees
-	// a frame that a restart from the newest checkpoint would undo. This is the output
-	// commit of Strom and Yemini, Optimistic Recovery in Distributed Systems, ACM TOCS
-	// 3(3), 1985.
-	OutsideHold
+	"fermata/protocol/outside"
 )
 
 // UplinkConfig describes how a network is joined to the outside.
 type UplinkConfig struct {
 	Cluster string // must have been created
 	Network string
-	Outside Outside
+	Outside outside.Policy
 
 	// Device reads or writes one Ethernet frame per call, as a TAP device does. Write
 	// must not block. AttachUplink takes ownership of it, even if it fails.
@@ -54,7 +38,7 @@ type UplinkStats struct {
 
 // UplinkDrops counts the frames that one uplink dropped, by reason.
 type UplinkDrops struct {
-	Policy uint64 // outgoing, under OutsideDrop
+	Policy uint64 // outgoing, under outside.Drop
 	Full   uint64 // outgoing, while held frames occupied HoldBytes or half of the fabric's memory was used
 	Device uint64 // outgoing, refused by the device
 	Size   uint64 // incoming, too short or too long
@@ -68,7 +52,7 @@ func (d UplinkDrops) Total() uint64 { return d.Policy + d.Full + d.Device + d.Si
 // uplink joins a network to a device of this node.
 type uplink struct {
 	network *network           // immutable
-	outside Outside            // immutable
+	outside outside.Policy     // immutable
 	device  io.ReadWriteCloser // immutable
 	done    chan struct{}      // closed when the uplink ends
 	reader  sync.WaitGroup
@@ -99,7 +83,7 @@ func (f *Fabric) attachUplink(cfg UplinkConfig) error {
 	if err := checkName("network", cfg.Network); err != nil {
 		return err
 	}
-	if cfg.Outside < OutsideDrop || cfg.Outside > OutsideHold {
+	if !cfg.Outside.Known() {
 		return fmt.Errorf("unknown policy %d", cfg.Outside)
 	}
 	c, err := f.clusterNamed(cfg.Cluster)
@@ -160,9 +144,9 @@ func (u *uplink) send(fr frame.Frame) {
 	switch {
 	case u.closed:
 		u.stats.Dropped.Closed++
-	case u.outside == OutsideDrop:
+	case u.outside == outside.Drop:
 		u.stats.Dropped.Policy++
-	case u.outside == OutsideAllow || fr.Epoch < u.durable:
+	case u.outside == outside.Allow || fr.Epoch < u.durable:
 		// This keeps the sender's order: its earlier frames are no newer, so they are out.
 		u.put(fr)
 	case u.queue.Bytes()+fr.Cost() > u.network.cluster.fabric.cfg.HoldBytes, u.network.cluster.fabric.memory.IsHalfUsed():

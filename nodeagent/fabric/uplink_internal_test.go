@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/protocol/outside"
 )
 
 // numbers is a device that records the last byte of each frame.
@@ -28,7 +29,7 @@ func TestUplink_GuestsSendDuringARelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	device := &numbers{}
-	u := &uplink{network: c.networks["net"], outside: OutsideHold, device: device, queue: frame.NewQueue[frame.Frame](&f.memory)}
+	u := &uplink{network: c.networks["net"], outside: outside.Hold, device: device, queue: frame.NewQueue[frame.Frame](&f.memory)}
 	send := func(epoch uint64, number byte) {
 		data := make([]byte, frame.Min)
 		data[frame.Min-1] = number

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric"
+	"fermata/protocol/outside"
 )
 
 // outsider is a station on the other side of an uplink, and also the device between them. It
@@ -27,7 +28,7 @@ type outsider struct {
 }
 
 // outside gives a node an uplink.
-func (n *node) outside(id int, policy fabric.Outside) *outsider {
+func (n *node) outside(id int, policy outside.Policy) *outsider {
 	n.t.Helper()
 	o := &outsider{t: n.t, id: id, in: make(chan []byte), gone: make(chan struct{})}
 	err := n.fabric.AttachUplink(fabric.UplinkConfig{Cluster: clusterName, Network: "net", Outside: policy, Device: o})
@@ -96,7 +97,7 @@ const outsiderID = 99
 
 func TestUplink_CarriesBothWays(t *testing.T) {
 	w := newWorld(t, 2, 2, 0, nil)
-	o := w.nodes[0].outside(outsiderID, fabric.OutsideAllow)
+	o := w.nodes[0].outside(outsiderID, outside.Allow)
 	for i := range 100 {
 		for _, g := range w.guests() {
 			to := outsiderID
@@ -122,7 +123,7 @@ func TestUplink_CarriesBothWays(t *testing.T) {
 
 func TestUplink_Drop(t *testing.T) {
 	w := newWorld(t, 1, 1, 0, nil)
-	o := w.nodes[0].outside(outsiderID, fabric.OutsideDrop)
+	o := w.nodes[0].outside(outsiderID, outside.Drop)
 	g := w.guests()[0]
 	g.send(outsiderID, 60)
 	o.send(g.id)
@@ -144,7 +145,7 @@ func TestUplink_HoldsFramesUntilDurable(t *testing.T) {
 	for _, kind := range cutKinds {
 		t.Run(kind.name, func(t *testing.T) {
 			w := newWorld(t, 3, 2, 64, nil)
-			o := w.nodes[1].outside(outsiderID, fabric.OutsideHold)
+			o := w.nodes[1].outside(outsiderID, outside.Hold)
 			done := make(chan struct{})
 			var senders sync.WaitGroup
 			all := w.guests()
@@ -207,7 +208,7 @@ func TestUplink_HoldsFramesUntilDurable(t *testing.T) {
 
 func TestUplink_HoldIsBounded(t *testing.T) {
 	w := newWorld(t, 1, 1, 0, func(c *fabric.Config) { c.HoldBytes = 10_000 })
-	o := w.nodes[0].outside(outsiderID, fabric.OutsideHold)
+	o := w.nodes[0].outside(outsiderID, outside.Hold)
 	g := w.guests()[0]
 	for range 50 {
 		g.send(outsiderID, 1000)
@@ -239,7 +240,7 @@ func TestUplink_SlowGuestHoldsUpNoOther(t *testing.T) {
 		all[1].await("the address", func(r []stamp) bool { return len(bySource(r)[slow.id]) == 1 })
 		slow.setDeaf(true)
 	}
-	o := w.nodes[0].outside(outsiderID, fabric.OutsideAllow)
+	o := w.nodes[0].outside(outsiderID, outside.Allow)
 	const frames = 2000 // more than the socket, the queues and the link hold
 	var sender sync.WaitGroup
 	defer sender.Wait()
@@ -266,7 +267,7 @@ func TestUplink_SlowGuestHoldsUpNoOther(t *testing.T) {
 func TestUplink_LeavesMemoryToCuts(t *testing.T) {
 	w := newWorld(t, 1, 2, 0, func(c *fabric.Config) { c.TotalBytes = 200_000 })
 	n := w.nodes[0]
-	n.outside(outsiderID, fabric.OutsideHold)
+	n.outside(outsiderID, outside.Hold)
 	a, b := n.guests[0], n.guests[1]
 	const frames = 400
 	for range frames {
@@ -295,7 +296,7 @@ func TestUplink_LeavesMemoryToCuts(t *testing.T) {
 
 func TestUplink_RefusesASecondOne(t *testing.T) {
 	w := newWorld(t, 1, 1, 0, nil)
-	w.nodes[0].outside(outsiderID, fabric.OutsideAllow)
+	w.nodes[0].outside(outsiderID, outside.Allow)
 	second := &outsider{t: t, in: make(chan []byte), gone: make(chan struct{})}
 	err := w.nodes[0].fabric.AttachUplink(fabric.UplinkConfig{Cluster: clusterName, Network: "net", Device: second})
 	if !errors.Is(err, fabric.ErrExists) {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/extent"
+	"fermata/protocol/api"
 )
 
 // openTimeout bounds the wait for another process that still has the file open.
@@ -60,10 +61,10 @@ type Card struct {
 
 // Uplink connects a network of a cluster to a bridge of this node.
 type Uplink struct {
-	Network string `json:"network"`
-	Bridge  string `json:"bridge"` // name of the bridge in the agent's configuration
-	Outside int    `json:"outside"`
-	MTU     uint32 `json:"mtu,omitempty"`
+	Network string      `json:"network"`
+	Bridge  string      `json:"bridge"` // name of the bridge in the agent's configuration
+	Outside api.Outside `json:"outside"`
+	MTU     uint32      `json:"mtu,omitempty"`
 }
 
 // Guest is the record by which a new agent recovers a guest, or removes one that was only partly

@@ -202,7 +202,7 @@ func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest
 func uplinksOf(req *api.CreateGuestsRequest) []journal.Uplink {
 	var all []journal.Uplink
 	for _, u := range req.GetUplinks() {
-		all = append(all, journal.Uplink{Network: u.GetNetwork(), Bridge: u.GetBridge(), Outside: int(u.GetOutside()), MTU: u.GetMtu()})
+		all = append(all, journal.Uplink{Network: u.GetNetwork(), Bridge: u.GetBridge(), Outside: u.GetOutside(), MTU: u.GetMtu()})
 	}
 	return all
 }

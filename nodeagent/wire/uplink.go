@@ -115,7 +115,7 @@ func (w *Wire) OpenUplinks(cluster string, uplinks []journal.Uplink, open []fabr
 }
 
 func (w *Wire) openUplink(cluster string, u journal.Uplink) error {
-	outside, err := outsideOf(api.Outside(u.Outside))
+	policy, err := u.Outside.Domain()
 	if err != nil {
 		return err
 	}
@@ -123,24 +123,11 @@ func (w *Wire) openUplink(cluster string, u journal.Uplink) error {
 	if err != nil {
 		return fmt.Errorf("uplink of network %s: %w", u.Network, err)
 	}
-	err = w.Plane.AttachUplink(fabric.UplinkConfig{Cluster: cluster, Network: u.Network, Outside: outside, Device: device})
+	err = w.Plane.AttachUplink(fabric.UplinkConfig{Cluster: cluster, Network: u.Network, Outside: policy, Device: device})
 	if errors.Is(err, fabric.ErrExists) {
 		return nil
 	}
 	return err
-}
-
-func outsideOf(o api.Outside) (fabric.Outside, error) {
-	switch o {
-	case api.Outside_OUTSIDE_DROP:
-		return fabric.OutsideDrop, nil
-	case api.Outside_OUTSIDE_ALLOW:
-		return fabric.OutsideAllow, nil
-	case api.Outside_OUTSIDE_HOLD_UNTIL_DURABLE:
-		return fabric.OutsideHold, nil
-	default:
-		return 0, fault.New(fault.Invalid, "open uplink: unknown policy %s for outgoing frames", o)
-	}
 }
 
 // UplinkStatus returns the status and the counters of the cluster's uplinks on this node.
@@ -153,7 +140,7 @@ func (w *Wire) UplinkStatus(c *guest.Cluster, stats []fabric.UplinkStats) []*api
 			}
 			all = append(all, &api.UplinkStatus{
 				Cluster: c.Name, Node: w.Host.Node,
-				Uplink:         &api.Uplink{Network: u.Network, Bridge: u.Bridge, Outside: api.Outside(u.Outside), Mtu: u.MTU},
+				Uplink:         &api.Uplink{Network: u.Network, Bridge: u.Bridge, Outside: u.Outside, Mtu: u.MTU},
 				FramesReceived: s.Received, FramesSent: s.Sent, FramesWaiting: s.Waiting, FramesDropped: s.Dropped.Total(), FramesSpoofed: s.Spoofed,
 			})
 		}

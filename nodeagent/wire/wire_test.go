@@ -166,7 +166,7 @@ func TestRewire_JoinsCardsBeforePeers(t *testing.T) {
 // The error must name each uplink that cannot be opened, because none may keep another from being opened.
 func TestOpenUplinks_TriesEach(t *testing.T) {
 	w := &Wire{Config: Config{Host: guest.NewHost(guest.Config{Node: "n1"})}}
-	allow := int(api.Outside_OUTSIDE_ALLOW)
+	allow := api.Outside_OUTSIDE_ALLOW
 	uplinks := []journal.Uplink{{Network: "first", Bridge: "x", Outside: allow}, {Network: "second", Bridge: "x", Outside: allow}}
 	err := w.OpenUplinks("c", uplinks, nil)
 	if err == nil || !strings.Contains(err.Error(), "first") || !strings.Contains(err.Error(), "second") {
