@@ -52,8 +52,6 @@ type Lead struct {
 	hurried     bool // the operator has cancelled, so wait less for the repository
 
 	out LeadReady
-
-	broken rule // set only by tests
 }
 
 type leadMember struct {
@@ -202,7 +200,7 @@ func (l *Lead) stepForward(m *leadMember, r Reply) {
 		}
 		m.done, m.again = true, false
 		l.event(Event{Step: l.phase.lastStep(), Node: r.From, Ended: true})
-		if l.allDone() || l.broken == ruleCommitNeedsAll && l.phase == PhasePersist {
+		if l.allDone() {
 			l.event(Event{Step: l.phase.lastStep(), Ended: true})
 			l.enter(l.phase + 1)
 		}
@@ -251,9 +249,6 @@ func (l *Lead) Cancel(reason string) {
 // work that Ready has not returned yet, and creates no new work (invariant I5). It also
 // returns no result any more.
 func (l *Lead) Fenced() {
-	if l.broken == ruleFencedStops {
-		return
-	}
 	l.out = LeadReady{}
 	l.phase = PhaseOver
 }

@@ -8,7 +8,7 @@ func (l *Lead) abort(reason string) {
 	l.reason, l.decideAgain = reason, false
 	l.out.Send = nil // drop the calls of the previous phase
 	l.event(Event{Step: StepAbort, Text: reason})
-	if !l.inDoubt || l.broken == ruleAskBeforeTelling {
+	if !l.inDoubt {
 		l.end(Aborted, false)
 		return
 	}
@@ -65,10 +65,6 @@ func (l *Lead) Decided(o Outcome) {
 func (l *Lead) DecideFailed(reason string) {
 	switch l.phase {
 	case PhaseCommit:
-		if l.broken == ruleNeverAssume {
-			l.Decided(Aborted)
-			return
-		}
 		l.unheard, l.decideAgain = true, true
 	case PhaseAbort:
 		l.decideAgain = true
@@ -84,7 +80,7 @@ func (l *Lead) DecideFailed(reason string) {
 // still happen, and the abort is decided as soon as it is stored.
 func (l *Lead) DecideRefused(reason string) {
 	if l.phase == PhaseCommit {
-		l.inDoubt = l.unheard && l.broken != ruleUnheardIsDoubt
+		l.inDoubt = l.unheard
 		l.abort(reason)
 		return
 	}

@@ -69,8 +69,6 @@ type Member struct {
 	actions       []Action
 	replies       []Reply
 	handed        MemberReady // the last Ready with a journal
-
-	broken rule // set only by tests
 }
 
 // MemberReady is work for the driver. The package comment explains the order.
@@ -146,7 +144,7 @@ func (m *Member) Ready() MemberReady {
 	}
 	r := MemberReady{Actions: m.actions}
 	m.actions = nil
-	if slices.ContainsFunc(r.Actions, isResume) && m.broken != ruleResumeFirst {
+	if slices.ContainsFunc(r.Actions, isResume) {
 		return r
 	}
 	r.Replies, m.replies = m.replies, nil
@@ -160,7 +158,7 @@ func (m *Member) Ready() MemberReady {
 
 // journalDue reports whether a journal has to be written and may be written now.
 func (m *Member) journalDue() bool {
-	return m.unsaved && (!m.holdsGuests() || m.broken == ruleResumeFirst)
+	return m.unsaved && !m.holdsGuests()
 }
 
 // urgent reports whether the driver has to resume guests.
@@ -215,9 +213,9 @@ func (m *Member) step(r Request) error {
 	switch {
 	case r.Round.Cluster != m.cfg.Cluster || r.To != m.cfg.Node:
 		return ErrNotMember
-	case r.Token < m.token && m.broken != ruleTokenGrows:
+	case r.Token < m.token:
 		return ErrFenced
-	case r.Round.Epoch < m.epoch && m.broken != ruleEpochGrows:
+	case r.Round.Epoch < m.epoch:
 		return ErrStaleEpoch
 	}
 	switch r.Call {
@@ -240,7 +238,7 @@ func (m *Member) Tick() {
 	switch m.phase {
 	case MemberCutting, MemberStopped, MemberClosed:
 		m.ticks++
-		if budget := m.options.CutBudget(); m.ticks >= int(budget/m.cfg.Tick) && m.broken != rulePauseBudget {
+		if budget := m.options.CutBudget(); m.ticks >= int(budget/m.cfg.Tick) {
 			name := "pause budget"
 			if m.options.Cut == CutColoured {
 				name = "pause and skew budget"

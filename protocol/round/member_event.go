@@ -18,9 +18,7 @@ func (m *Member) GuestsStopped(e Epoch) {
 		return
 	}
 	m.phase = MemberStopped
-	if m.broken != ruleMarkAfterStop {
-		m.act(SendMarkers)
-	}
+	m.act(SendMarkers)
 	m.act(SaveState)
 	m.closeIfComplete()
 }
@@ -31,9 +29,7 @@ func (m *Member) GuestsCut(e Epoch) {
 		return
 	}
 	m.phase, m.saved = MemberStopped, true
-	if m.broken != ruleMarkAfterStop {
-		m.act(SendMarkers)
-	}
+	m.act(SendMarkers)
 	m.closeIfComplete()
 }
 
@@ -61,13 +57,7 @@ func (m *Member) MarkerFrom(e Epoch, node NodeID) {
 // has arrived. In a barrier cut, the guests run only now: the markers prove that every guest
 // of the cluster has stopped (invariant I9). In a coloured cut, they run already.
 func (m *Member) closeIfComplete() {
-	if m.phase != MemberStopped {
-		return
-	}
-	if !m.saved && m.broken != ruleCloseNeedsState {
-		return
-	}
-	if m.unmarked() != "" && m.broken != ruleCloseNeedsMarkers {
+	if m.phase != MemberStopped || !m.saved || m.unmarked() != "" {
 		return
 	}
 	m.phase = MemberClosed
@@ -114,7 +104,7 @@ func (m *Member) PersistDone(e Epoch, payload []byte) {
 	}
 	m.phase = MemberPersisted
 	m.payload = payload
-	m.unsaved = m.broken != ruleJournalPersisted
+	m.unsaved = true
 	m.replyDone(CallPersist)
 }
 

@@ -51,9 +51,6 @@ func (m *Member) stepCut(r Request) error {
 		return ErrOutOfOrder
 	case MemberPrepared:
 		m.phase, m.ticks = MemberCutting, 0
-		if m.broken == ruleMarkAfterStop {
-			m.act(SendMarkers)
-		}
 		if m.options.Cut == CutColoured {
 			m.act(CutGuests)
 		} else {
@@ -84,9 +81,6 @@ func (m *Member) stepPersist(r Request) error {
 		m.phase = MemberPersisting
 		m.act(StartPersist)
 		m.asked[CallPersist] = true
-		if m.broken == rulePersistedMeansDurable {
-			m.replyDone(CallPersist)
-		}
 	case MemberPersisting:
 		m.asked[CallPersist] = true
 	default:
@@ -102,7 +96,7 @@ func (m *Member) checkForward(r Request) error {
 	if r.Round.Epoch > m.epoch || m.phase == MemberIdle {
 		return ErrOutOfOrder
 	}
-	if r.Token != m.lead && m.broken != ruleTokenGrows {
+	if r.Token != m.lead {
 		return ErrFenced
 	}
 	return nil
@@ -112,10 +106,6 @@ func (m *Member) checkForward(r Request) error {
 func (m *Member) repeat(call Call) {
 	switch {
 	case m.phase == MemberFailing, m.phase == MemberFailed:
-		if m.broken == ruleFailedStaysFailed {
-			m.replyDone(call)
-			return
-		}
 		m.replyFailed()
 	case m.phase == MemberFinished && m.outcome != Committed:
 		m.reason = "round was aborted"
@@ -157,11 +147,7 @@ func (m *Member) stepFinish(r Request) error {
 	case m.phase == MemberFinished:
 		m.replyDone(CallFinish)
 	case r.Outcome == Committed:
-		if m.broken == ruleKeepCommitted {
-			m.act(DiscardImage)
-		} else {
-			m.act(KeepImage)
-		}
+		m.act(KeepImage)
 		m.finish(Committed)
 	case m.phase == MemberFailing:
 		m.abortAsked = true

@@ -77,7 +77,7 @@ func (c *coordinator) startLeading(token round.Token) {
 	}
 	c.fenced = false
 	if rec := c.w.etcd.inFlight; rec != nil {
-		l, err := c.w.cfg.RecoverLead(*rec, token, budgets)
+		l, err := round.RecoverLead(*rec, token, budgets)
 		if errors.Is(err, round.ErrFenced) {
 			return // a newer coordinator has taken over the round already
 		}
@@ -128,9 +128,6 @@ func (c *coordinator) members() []round.NodeID {
 }
 
 func (c *coordinator) drive(l *round.Lead, id round.ID) {
-	if c.w.cfg.OnLead != nil {
-		c.w.cfg.OnLead(l)
-	}
 	c.lead, c.id, c.deciding, c.wanted = l, id, false, nil
 	gen := c.gen
 	var ticking func()

@@ -69,15 +69,12 @@ func (n *node) boot() {
 		n.member, err = round.NewMember(n.memberConfig())
 		n.maxSeen = 0
 	} else {
-		n.member, err = n.w.cfg.RecoverMember(n.memberConfig(), *n.journal)
+		n.member, err = round.RecoverMember(n.memberConfig(), *n.journal)
 		n.maxSeen = n.journal.Token
 	}
 	if err != nil {
 		n.w.fail(err)
 		return
-	}
-	if n.w.cfg.OnMember != nil {
-		n.w.cfg.OnMember(n.member)
 	}
 	n.gatedAt = n.w.now
 	n.w.logf("%s is up, %s in epoch %d", n.name, n.member.Phase(), n.member.Epoch())

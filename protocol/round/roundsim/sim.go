@@ -32,13 +32,6 @@ type Config struct {
 	StepFailure             int // per action
 	StoreLoss, JournalBreak int // per write: the repository's answer is lost, the journal is not written
 	SlowStep                int // per action: it takes longer than the pause budget
-
-	// Hooks for tests that break the logic on purpose. OnLead and OnMember receive every
-	// Lead and Member before its first use. The others replace the functions of package round.
-	OnLead        func(*round.Lead)
-	OnMember      func(*round.Member)
-	RecoverLead   func(round.Record, round.Token, round.Budgets) (*round.Lead, error)
-	RecoverMember func(round.MemberConfig, round.Journal) (*round.Member, error)
 }
 
 // Storm returns a Config with random faults of many kinds. The seed determines it.
@@ -153,12 +146,6 @@ type world struct {
 }
 
 func newWorld(cfg Config) *world {
-	if cfg.RecoverLead == nil {
-		cfg.RecoverLead = round.RecoverLead
-	}
-	if cfg.RecoverMember == nil {
-		cfg.RecoverMember = round.RecoverMember
-	}
 	w := &world{
 		cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 2)),
 		nodes: make(map[round.NodeID]*node), links: make(map[linkID]*link),
