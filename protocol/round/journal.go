@@ -8,7 +8,7 @@ const (
 	MemberPreparing                     // guests run while the round is prepared
 	MemberPrepared                      // guests run; waiting for Cut
 	MemberCutting                       // guests are being cut
-	MemberStopped                       // all guests have passed their points; waiting for saved state and markers
+	MemberClosing                       // all guests have passed their points; waiting for saved state and markers
 	MemberClosed                        // state saved and channels closed; guests are being resumed if necessary
 	MemberResumed                       // guests run; waiting for Persist
 	MemberPersisting                    // guests run; the image is being written to the repository
@@ -18,7 +18,7 @@ const (
 	MemberFailed                        // the round has failed here; guests run
 )
 
-var memberPhaseTexts = []string{"idle", "preparing", "prepared", "cutting", "stopped", "closed", "resumed",
+var memberPhaseTexts = []string{"idle", "preparing", "prepared", "cutting", "closing", "closed", "resumed",
 	"persisting", "persisted", "finished", "failing", "failed"}
 
 // String returns the phase's name.
@@ -27,8 +27,13 @@ func (p MemberPhase) String() string { return enumText("phase", uint8(p), member
 // MarshalText returns String.
 func (p MemberPhase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText reads the text that MarshalText returns.
+// UnmarshalText reads the text that MarshalText returns, and "stopped", the earlier name of
+// MemberClosing.
 func (p *MemberPhase) UnmarshalText(text []byte) error {
+	if string(text) == "stopped" {
+		*p = MemberClosing
+		return nil
+	}
 	n, err := enumValue("phase", string(text), memberPhaseTexts)
 	*p = MemberPhase(n)
 	return err

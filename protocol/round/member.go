@@ -236,7 +236,7 @@ func (m *Member) step(r Request) error {
 func (m *Member) Tick() {
 	m.journalBroken = false
 	switch m.phase {
-	case MemberCutting, MemberStopped, MemberClosed:
+	case MemberCutting, MemberClosing, MemberClosed:
 		m.ticks++
 		if budget := m.options.CutBudget(); m.ticks >= int(budget/m.cfg.Tick) {
 			name := "pause budget"
@@ -278,7 +278,7 @@ func (m *Member) fail(reason string) {
 // their cut.
 func (m *Member) holdsGuests() bool {
 	switch m.phase {
-	case MemberCutting, MemberStopped, MemberClosed, MemberFailing:
+	case MemberCutting, MemberClosing, MemberClosed, MemberFailing:
 		return true
 	default:
 		return false

@@ -17,7 +17,7 @@ func (m *Member) GuestsStopped(e Epoch) {
 	if e != m.epoch || m.phase != MemberCutting {
 		return
 	}
-	m.phase = MemberStopped
+	m.phase = MemberClosing
 	m.act(SendMarkers)
 	m.act(SaveState)
 	m.closeIfComplete()
@@ -28,14 +28,14 @@ func (m *Member) GuestsCut(e Epoch) {
 	if e != m.epoch || m.phase != MemberCutting {
 		return
 	}
-	m.phase, m.saved = MemberStopped, true
+	m.phase, m.saved = MemberClosing, true
 	m.act(SendMarkers)
 	m.closeIfComplete()
 }
 
 // StateSaved answers SaveState: the device state and the memory image are saved.
 func (m *Member) StateSaved(e Epoch) {
-	if e != m.epoch || m.phase != MemberStopped {
+	if e != m.epoch || m.phase != MemberClosing {
 		return
 	}
 	m.saved = true
@@ -46,7 +46,7 @@ func (m *Member) StateSaved(e Epoch) {
 // the guests of that node sent before their cut will follow. A marker may arrive before the
 // request to cut.
 func (m *Member) MarkerFrom(e Epoch, node NodeID) {
-	if e != m.epoch || m.phase > MemberStopped {
+	if e != m.epoch || m.phase > MemberClosing {
 		return
 	}
 	m.markers[node] = true
@@ -57,7 +57,7 @@ func (m *Member) MarkerFrom(e Epoch, node NodeID) {
 // has arrived. In a barrier cut, the guests run only now: the markers prove that every guest
 // of the cluster has stopped (invariant I9). In a coloured cut, they run already.
 func (m *Member) closeIfComplete() {
-	if m.phase != MemberStopped || !m.saved || m.unmarked() != "" {
+	if m.phase != MemberClosing || !m.saved || m.unmarked() != "" {
 		return
 	}
 	m.phase = MemberClosed
@@ -115,7 +115,7 @@ func (m *Member) StepFailed(e Epoch, step Step, reason string) {
 		return
 	}
 	switch m.phase {
-	case MemberPreparing, MemberPrepared, MemberCutting, MemberStopped, MemberClosed, MemberResumed, MemberPersisting:
+	case MemberPreparing, MemberPrepared, MemberCutting, MemberClosing, MemberClosed, MemberResumed, MemberPersisting:
 		m.fail(step.Explain(reason))
 	case MemberFailing:
 		m.resumeAgain = m.resumeAgain || step == StepResume

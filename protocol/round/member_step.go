@@ -58,7 +58,7 @@ func (m *Member) stepCut(r Request) error {
 			m.act(StopGuests)
 		}
 		m.asked[CallCut] = true
-	case MemberCutting, MemberStopped, MemberClosed:
+	case MemberCutting, MemberClosing, MemberClosed:
 		m.asked[CallCut] = true
 	default:
 		if m.phase == MemberResumed {
@@ -75,7 +75,7 @@ func (m *Member) stepPersist(r Request) error {
 		return err
 	}
 	switch m.phase {
-	case MemberPreparing, MemberPrepared, MemberCutting, MemberStopped, MemberClosed:
+	case MemberPreparing, MemberPrepared, MemberCutting, MemberClosing, MemberClosed:
 		return ErrOutOfOrder
 	case MemberResumed:
 		m.phase = MemberPersisting
@@ -178,7 +178,7 @@ func (m *Member) leave(newer Epoch) error {
 	case MemberIdle, MemberFinished, MemberFailed:
 	case MemberFailing:
 		return ErrBusy
-	case MemberCutting, MemberStopped, MemberClosed:
+	case MemberCutting, MemberClosing, MemberClosed:
 		m.fail(reason)
 		return ErrBusy
 	case MemberPersisted:

@@ -119,3 +119,10 @@ func same[T any](t *testing.T, want T) {
 		t.Errorf("read %+v from %s, want %+v", got, text, want)
 	}
 }
+
+func TestJournal_ReadsTheEarlierNameOfClosing(t *testing.T) {
+	var j round.Journal
+	if err := json.Unmarshal([]byte(`{"Phase": "stopped"}`), &j); err != nil || j.Phase != round.MemberClosing {
+		t.Errorf("phase %s, %v, want closing", j.Phase, err)
+	}
+}
