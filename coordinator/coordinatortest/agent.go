@@ -1,8 +1,8 @@
 // Package coordinatortest provides a fake node agent for tests of the coordinator. It
 // serves the Node service, but its guests are only a few pages of memory, which it writes
-// to and reads from a real repository. It keeps the promises of the protocol (idempotence,
-// fencing, one outcome per round), records when its caller breaks one, and can make any
-// call fail on request.
+// to and reads from a real repository. It drives the real round.Member and passes the
+// contract suite in apitest. It records when its caller breaks a promise of the protocol, and
+// can make any call fail on request.
 //
 // Only tests import it.
 package coordinatortest
@@ -19,12 +19,14 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/identity"
+	"fermata/protocol/round"
 )
 
 // Config holds what an Agent needs.
@@ -61,13 +63,23 @@ type Agent struct {
 // cluster is the agent's state of one cluster.
 type cluster struct {
 	fence    *api.Fence
+	token    round.Token // counts the fences, so that those of different stores can be compared
 	retired  []uint64
 	epoch    uint64 // of the current incarnation
 	released bool   // the guests run, and frames reach them
 	clocked  bool   // the guests run behind closed gates after their clocks were set
 	guests   map[string]*guest
 	peers    []*api.Peer
-	rounds   map[uint64]*roundState
+	member   *member // nil: there are no guests
+
+	// The history of all rounds, by epoch. A member only knows the newest round.
+	persisted map[uint64]bool // the node has stored its image
+	committed map[uint64]bool // the outcome that was reported, if any
+}
+
+// destroy ends the cluster's guests and their round.
+func (c *cluster) destroy() {
+	c.guests, c.member, c.released, c.clocked = map[string]*guest{}, nil, false, false
 }
 
 // guest is a machine with a few pages of memory.
@@ -184,7 +196,7 @@ func (a *Agent) endSuperseded(orders []*api.SupersededIncarnation) {
 	for _, o := range orders {
 		c, err := a.admit(o.GetCluster(), o.GetFence())
 		if err == nil && c.epoch < o.GetBeforeEpoch() {
-			c.guests, c.released, c.clocked = map[string]*guest{}, false, false
+			c.destroy()
 		}
 	}
 }
@@ -371,7 +383,7 @@ func (a *Agent) admit(name string, f *api.Fence) (*cluster, error) {
 	}
 	c := a.clusters[name]
 	if c == nil {
-		c = &cluster{guests: map[string]*guest{}, rounds: map[uint64]*roundState{}}
+		c = &cluster{guests: map[string]*guest{}, persisted: map[uint64]bool{}, committed: map[uint64]bool{}}
 		a.clusters[name] = c
 	}
 	switch {
@@ -380,7 +392,10 @@ func (a *Agent) admit(name string, f *api.Fence) (*cluster, error) {
 	case c.fence != nil && c.fence.GetStore() != f.GetStore():
 		c.retired = append(c.retired, c.fence.GetStore())
 	}
-	c.fence = f
+	if !proto.Equal(c.fence, f) {
+		c.fence = f
+		c.token++
+	}
 	return c, nil
 }
 

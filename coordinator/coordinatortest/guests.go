@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"hash/fnv"
+	"maps"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -132,24 +133,8 @@ func (a *Agent) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStr
 		if err != nil {
 			return err
 		}
-		for name, g := range made {
-			if have := c.guests[name]; have != nil && (c.epoch != req.GetEpoch() || !proto.Equal(have.spec, g.spec)) {
-				return fault.New(fault.Exists, "guest %s exists from epoch %d", name, c.epoch)
-			}
-		}
-		if len(c.guests) > 0 && c.epoch == req.GetEpoch() { // a repeated request
-			made = nil // asked again
-		}
-		var need uint64
-		for _, g := range made {
-			need += g.spec.GetMemoryBytes()
-		}
-		if free := a.cfg.MemoryBytes - a.used(); need > free {
-			return fault.New(fault.NoSpace, "cluster %s needs %d bytes, %d are free", req.GetCluster(), need, free)
-		}
-		c.epoch, c.released, c.clocked, c.peers = req.GetEpoch(), false, false, req.GetPeers()
-		for name, g := range made {
-			c.guests[name] = g
+		if err := a.addGuests(c, req, made); err != nil {
+			return err
 		}
 		for _, name := range sortedKeys(c.guests) {
 			u := &api.CreateGuestsUpdate{
@@ -164,6 +149,31 @@ func (a *Agent) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStr
 		}
 		return nil
 	})
+}
+
+// addGuests adds the guests that were made for req to the cluster. A repeated request changes nothing.
+//
+// Preconditions: mu is held.
+func (a *Agent) addGuests(c *cluster, req *api.CreateGuestsRequest, made map[string]*guest) (err error) {
+	if len(c.guests) > 0 {
+		same := func(x, y *guest) bool { return proto.Equal(x.spec, y.spec) }
+		if c.epoch != req.GetEpoch() || !maps.EqualFunc(c.guests, made, same) {
+			return fault.New(fault.Exists, "cluster %s already has guests of epoch %d", req.GetCluster(), c.epoch)
+		}
+		return nil
+	}
+	var need uint64
+	for _, g := range made {
+		need += g.spec.GetMemoryBytes()
+	}
+	if free := a.cfg.MemoryBytes - a.used(); need > free {
+		return fault.New(fault.NoSpace, "cluster %s needs %d bytes, %d are free", req.GetCluster(), need, free)
+	}
+	if c.member, err = a.newMember(req.GetCluster(), req.GetEpoch(), made); err != nil {
+		return err
+	}
+	c.guests, c.epoch, c.peers = made, req.GetEpoch(), req.GetPeers()
+	return nil
 }
 
 // makeGuests boots the guests of a request or restores them from their images.
@@ -259,11 +269,15 @@ func (a *Agent) advance(ctx context.Context, call Call, name string, f *api.Fenc
 			return err
 		}
 		if len(c.guests) == 0 {
-			return fault.New(fault.NotFound, "cluster %s has no guests on node %s", name, a.cfg.Name)
+			return a.noGuests(name)
 		}
 		step(c)
 		return nil
 	})
+}
+
+func (a *Agent) noGuests(cluster string) error {
+	return fault.New(fault.NotFound, "cluster %s has no guests on node %s", cluster, a.cfg.Name)
 }
 
 // DestroyGuests implements api.NodeServer.
@@ -275,7 +289,7 @@ func (a *Agent) DestroyGuests(ctx context.Context, req *api.DestroyGuestsRequest
 		if err != nil {
 			return err
 		}
-		c.guests, c.released, c.clocked = map[string]*guest{}, false, false
+		c.destroy()
 		return nil
 	})
 	return &api.DestroyGuestsReply{}, err

@@ -7,115 +7,21 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
-	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/round"
 )
-
-// roundState is the agent's state of one round.
-type roundState struct {
-	fence    uint64 // token of the coordinator that drives the round
-	prepared bool
-	cut      map[string][]byte // memory of each guest at the cut
-	report   []*api.GuestReport
-	image    *api.NodeImage
-	finished bool
-	outcome  bool // the round was committed
-	discard  bool
-}
 
 // Outcome returns the outcome of a round that was reported to the agent.
 func (a *Agent) Outcome(name string, epoch uint64) (committed, reported bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	c := a.clusters[name]
-	if c == nil || c.rounds[epoch] == nil {
-		return false, false
+	if c := a.clusters[name]; c != nil {
+		committed, reported = c.committed[epoch]
 	}
-	return c.rounds[epoch].outcome, c.rounds[epoch].finished
-}
-
-// PrepareRound implements api.NodeServer.
-func (a *Agent) PrepareRound(ctx context.Context, req *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
-	err := a.meet(ctx, Prepare, func() error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		c, err := a.admit(req.GetRound().GetCluster(), req.GetRound().GetFence())
-		if err != nil {
-			return err
-		}
-		epoch := req.GetRound().GetEpoch()
-		for other := range c.rounds {
-			if other > epoch {
-				return fault.New(fault.Stale, "epoch %d is over, have seen %d", epoch, other)
-			}
-		}
-		if epoch <= c.epoch {
-			a.broken = append(a.broken, fmt.Sprintf("round of epoch %d in an incarnation that began in epoch %d", epoch, c.epoch))
-		}
-		if !slices.Contains(req.GetNodes(), a.cfg.Name) || req.GetPauseBudgetMs() == 0 || req.GetSkewBudgetMs() == 0 {
-			a.broken = append(a.broken, fmt.Sprintf("prepare of epoch %d: members %v, pause budget %d ms, skew budget %d ms", epoch, req.GetNodes(), req.GetPauseBudgetMs(), req.GetSkewBudgetMs()))
-		}
-		if c.rounds[epoch] == nil {
-			c.rounds[epoch] = &roundState{fence: req.GetRound().GetFence().GetToken()}
-		}
-		r := c.rounds[epoch]
-		if r.finished {
-			return fault.New(fault.Stale, "epoch %d is over", epoch)
-		}
-		r.prepared, r.discard = true, req.GetDiscardChannels()
-		return nil
-	})
-	return &api.PrepareRoundReply{}, err
-}
-
-// forward returns the round that a call advances.
-//
-// Preconditions: mu is held.
-func (a *Agent) forward(r *api.Round) (*cluster, *roundState, error) {
-	c, err := a.admit(r.GetCluster(), r.GetFence())
-	if err != nil {
-		return nil, nil, err
-	}
-	state := c.rounds[r.GetEpoch()]
-	switch {
-	case state == nil || !state.prepared:
-		return nil, nil, fault.New(fault.Invalid, "round %d was not prepared", r.GetEpoch())
-	case state.fence != r.GetFence().GetToken():
-		return nil, nil, fault.New(fault.Stale, "round %d is driven by another coordinator", r.GetEpoch())
-	case state.finished:
-		return nil, nil, fault.New(fault.Stale, "epoch %d is over", r.GetEpoch())
-	}
-	return c, state, nil
-}
-
-// CutRound implements api.NodeServer.
-func (a *Agent) CutRound(ctx context.Context, req *api.CutRoundRequest) (*api.CutRoundReply, error) {
-	err := a.meet(ctx, Cut, func() error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		c, r, err := a.forward(req.GetRound())
-		if err != nil {
-			return err
-		}
-		if r.cut == nil {
-			r.cut = map[string][]byte{}
-			for i, name := range sortedKeys(c.guests) {
-				r.cut[name] = slices.Clone(c.guests[name].memory)
-				report := &api.GuestReport{
-					Name: name, Node: a.cfg.Name, PauseUs: 2000 + uint64(i), GateUs: 100, StopUs: 200, DevicesUs: 300, MemoryUs: 400,
-					ChannelsUs: 500, ResumeUs: 600, StoppedUnixNs: time.Now().Add(a.ahead).UnixNano(), UndrainedNics: uint32(i),
-				}
-				if !r.discard {
-					report.FramesRecorded = c.guests[name].frames
-				}
-				r.report = append(r.report, report)
-			}
-		}
-		return nil
-	})
-	return &api.CutRoundReply{}, err
+	return committed, reported
 }
 
 // SetAhead sets the node's clock ahead of the others, from the next cut on.
@@ -132,97 +38,110 @@ func (a *Agent) Frames(name, guest string, n uint64) {
 	a.clusters[name].guests[guest].frames = n
 }
 
+// PrepareRound implements api.NodeServer.
+func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
+	req := round.Request{Call: round.CallPrepare, Options: round.Options{
+		PauseBudget:     time.Duration(in.GetPauseBudgetMs()) * time.Millisecond,
+		SkewBudget:      time.Duration(in.GetSkewBudgetMs()) * time.Millisecond,
+		DiscardChannels: in.GetDiscardChannels(),
+		Cut:             round.Cut(in.GetCut()), Mode: round.Mode(in.GetMode()), Full: in.GetFull(), Audit: in.GetAudit(),
+	}}
+	for _, node := range in.GetNodes() {
+		req.Members = append(req.Members, round.NodeID(node))
+	}
+	return &api.PrepareRoundReply{}, a.meet(ctx, Prepare, func() error {
+		_, err := a.step(ctx, in.GetRound(), req)
+		return err
+	})
+}
+
+// CutRound implements api.NodeServer.
+func (a *Agent) CutRound(ctx context.Context, in *api.CutRoundRequest) (*api.CutRoundReply, error) {
+	return &api.CutRoundReply{}, a.meet(ctx, Cut, func() error {
+		_, err := a.step(ctx, in.GetRound(), round.Request{Call: round.CallCut})
+		return err
+	})
+}
+
 // PersistRound implements api.NodeServer.
-func (a *Agent) PersistRound(req *api.PersistRoundRequest, stream grpc.ServerStreamingServer[api.PersistRoundUpdate]) error {
+func (a *Agent) PersistRound(in *api.PersistRoundRequest, stream grpc.ServerStreamingServer[api.PersistRoundUpdate]) error {
 	return a.meet(stream.Context(), Persist, func() error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		c, r, err := a.forward(req.GetRound())
-		if err != nil {
-			return err
-		}
-		if r.cut == nil {
-			return fault.New(fault.Invalid, "round %d was not cut", req.GetRound().GetEpoch())
-		}
-		total := uint64(len(r.cut)) * MemoryBytes
+		total := uint64(len(a.Guests(in.GetRound().GetCluster()))) * MemoryBytes
 		if err := stream.Send(&api.PersistRoundUpdate{TotalBytes: total}); err != nil {
 			return err
 		}
-		if r.image == nil {
-			if r.image, err = a.persist(stream.Context(), req.GetRound(), c, r); err != nil {
-				return err
-			}
-		}
-		return stream.Send(&api.PersistRoundUpdate{DoneBytes: total, TotalBytes: total, Image: r.image})
-	})
-}
-
-// persist writes the images of the node's guests.
-func (a *Agent) persist(ctx context.Context, id *api.Round, c *cluster, r *roundState) (*api.NodeImage, error) {
-	repo := a.repo.Within(ctx, 0)
-	if err := repo.Refresh(ctx); err != nil {
-		return nil, class(err)
-	}
-	w, err := repo.NewWriter(repository.WriterConfig{Cluster: id.GetCluster(), Epoch: id.GetEpoch(), Node: a.cfg.Name})
-	if err != nil {
-		return nil, err
-	}
-	image := &api.NodeImage{Node: a.cfg.Name, QemuVersion: "7.2.22"}
-	for i, name := range sortedKeys(r.cut) {
-		g := &api.GuestImage{Guest: name, Machine: machine(c.guests[name].spec)}
-		put := func(kind, object string, data []byte, count uint64) error {
-			ref, err := w.PutBytes(ctx, data)
-			if err != nil {
-				return err
-			}
-			g.Objects = append(g.Objects, &api.ImageObject{Kind: kind, Name: object, Id: ref.ID[:], SizeBytes: uint64(ref.Size), Count: count})
-			return nil
-		}
-		if err := put("memory", "ram", r.cut[name], 0); err != nil {
-			return nil, class(err)
-		}
-		if err := put("devices", "devices", []byte("devices of "+name), 0); err != nil {
-			return nil, class(err)
-		}
-		if n := r.report[i].GetFramesRecorded(); n > 0 {
-			if err := put("channel", "eth0", []byte(fmt.Sprintf("%d frames for %s", n, name)), n); err != nil {
-				return nil, class(err)
-			}
-		}
-		r.report[i].RawBytes, r.report[i].NonZeroBytes = MemoryBytes, (commonPages+ownPages)*pageBytes
-		image.Guests = append(image.Guests, g)
-	}
-	result, err := w.Finish(ctx)
-	if err != nil {
-		return nil, class(err)
-	}
-	image.Packs, image.StoredBytes, image.NewUniqueBytes, image.Reports = result.Packs, result.StoredBytes, result.NewUniqueBytes, r.report
-	return image, nil
-}
-
-// FinishRound implements api.NodeServer.
-func (a *Agent) FinishRound(ctx context.Context, req *api.FinishRoundRequest) (*api.FinishRoundReply, error) {
-	err := a.meet(ctx, Finish, func() error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		c, err := a.admit(req.GetRound().GetCluster(), req.GetRound().GetFence())
+		payload, err := a.step(stream.Context(), in.GetRound(), round.Request{Call: round.CallPersist})
 		if err != nil {
 			return err
 		}
-		epoch := req.GetRound().GetEpoch()
-		r := c.rounds[epoch]
-		if r == nil {
-			r = &roundState{}
-			c.rounds[epoch] = r
+		image := &api.NodeImage{}
+		if err := proto.Unmarshal(payload, image); err != nil {
+			return err
 		}
-		if r.finished && r.outcome != req.GetCommitted() {
-			a.broken = append(a.broken, fmt.Sprintf("epoch %d: reported as committed=%v and then as committed=%v", epoch, r.outcome, req.GetCommitted()))
-		}
-		if req.GetCommitted() && r.image == nil {
-			a.broken = append(a.broken, fmt.Sprintf("epoch %d: committed without this node's image", epoch))
-		}
-		r.finished, r.outcome = true, req.GetCommitted()
-		return nil
+		return stream.Send(&api.PersistRoundUpdate{DoneBytes: total, TotalBytes: total, Image: image})
 	})
-	return &api.FinishRoundReply{}, err
+}
+
+// FinishRound implements api.NodeServer.
+func (a *Agent) FinishRound(ctx context.Context, in *api.FinishRoundRequest) (*api.FinishRoundReply, error) {
+	req := round.Request{Call: round.CallFinish, Outcome: round.Aborted}
+	if in.GetCommitted() {
+		req.Outcome = round.Committed
+	}
+	return &api.FinishRoundReply{}, a.meet(ctx, Finish, func() error {
+		_, err := a.step(ctx, in.GetRound(), req)
+		return err
+	})
+}
+
+// step admits a call of the round id, addresses req to the cluster's member, and returns its answer.
+func (a *Agent) step(ctx context.Context, id *api.Round, req round.Request) (payload []byte, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c, err := a.admit(id.GetCluster(), id.GetFence())
+	if err != nil {
+		return nil, err
+	}
+	req.Round = round.ID{Cluster: id.GetCluster(), Epoch: round.Epoch(id.GetEpoch())}
+	req.Token, req.To = c.token, round.NodeID(a.cfg.Name)
+	a.checkPromises(c, req)
+	switch {
+	case id.GetEpoch() == 0:
+		return nil, fault.New(fault.Invalid, "round: epoch missing")
+	case c.member == nil:
+		return nil, a.noGuests(id.GetCluster())
+	}
+	payload, err = c.member.call(ctx, req)
+	if len(payload) > 0 {
+		c.persisted[id.GetEpoch()] = true
+	}
+	return payload, err
+}
+
+// checkPromises records the outcome that req reports and the promises that it breaks.
+//
+// Preconditions: mu is held.
+func (a *Agent) checkPromises(c *cluster, req round.Request) {
+	broke := func(format string, args ...any) {
+		a.broken = append(a.broken, req.String()+": "+fmt.Sprintf(format, args...))
+	}
+	epoch := uint64(req.Round.Epoch)
+	switch req.Call {
+	case round.CallPrepare:
+		if epoch <= c.epoch {
+			broke("the incarnation began in epoch %d", c.epoch)
+		}
+		if o := req.Options; !slices.Contains(req.Members, req.To) || o.PauseBudget == 0 || o.SkewBudget == 0 {
+			broke("members %v, pause budget %s, skew budget %s", req.Members, o.PauseBudget, o.SkewBudget)
+		}
+	case round.CallFinish:
+		committed := req.Outcome == round.Committed
+		if before, reported := c.committed[epoch]; reported && before != committed {
+			broke("the other outcome was reported before")
+		}
+		if committed && !c.persisted[epoch] {
+			broke("this node has stored no image")
+		}
+		c.committed[epoch] = committed
+	}
 }
