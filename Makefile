@@ -31,7 +31,7 @@ LIGHT := ./imageio/... ./protocol/...
 # Packages with concurrent code, whose quick tests run under the race detector. They run with
 # failpoints, so that tests can hold, fail and kill the code at each of its steps. The tests in
 # SEQUENTIAL use a single goroutine and would take minutes.
-CONCURRENT := ./coordinator/... ./nodeagent/... ./vmm/qmp ./vmm/nbd ./vmm/uffd \
+CONCURRENT := ./coordinator/... ./nodeagent/... ./vmm/qmp ./vmm/nbd ./vmm/uffd ./experiments/nodes \
 	./protocol/failpoint ./protocol/fault/faultgrpc ./protocol/identity ./protocol/mustrun \
 	./imageio/index ./imageio/pack ./imageio/packstore ./imageio/prune \
 	./imageio/repository ./imageio/transfer ./imageio/tree ./imageio/vfs/...

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/dataplane"
+	"fermata/nodeagent/nodeagenttest"
 	"fermata/protocol/api"
 	"fermata/vmm"
 )
@@ -27,7 +28,7 @@ func (b *bench) planeApart() (pid int) {
 	}
 	client := dataplane.NewClient(dataplane.Config{
 		Dir: b.t.TempDir(), Command: []string{exe, "data-plane"}, Log: os.Stderr, Logger: hclog.NewNullLogger(),
-		Settings: dataplane.Settings{Node: "n1", Listen: freeAddress(b.t), Plaintext: true, LogLevel: "off"},
+		Settings: dataplane.Settings{Node: "n1", Listen: nodeagenttest.FreeAddress(b.t), Plaintext: true, LogLevel: "off"},
 	})
 	if err := client.Connect(b.t.Context()); err != nil {
 		b.t.Fatal(err)
@@ -131,6 +132,7 @@ func (p *failingPlane) ContinueCluster(name string, since, epoch uint64) error {
 func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
 	b := newBench(t, 1)
 	pid := b.planeApart()
+	b.checkpoint(2)
 	w := b.agent.wire
 	w.Process = w.Plane.(*dataplane.Client)
 	w.Plane = &failingPlane{Client: w.Process}
@@ -146,4 +148,8 @@ func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
 		clusters, err := w.Process.Clusters()
 		return err == nil && len(clusters) == 1
 	})
+	// The guests have the colour of the last round, not that of the start of their incarnation.
+	if s, err := w.Plane.ClusterStats("c"); err != nil || s.Epoch != 2 {
+		t.Errorf("epoch in the new data plane: %d, %v, want 2", s.Epoch, err)
+	}
 }

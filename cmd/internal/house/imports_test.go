@@ -58,7 +58,8 @@ var (
 	libraries = []string{"fermata/protocol/...", "fermata/vmm/...", "fermata/imageio/..."}
 )
 
-func TestImports_OnlyGoDown(t *testing.T) {
+// arrows returns the imports in forbidden, and all imports from a layer to a higher one.
+func arrows() []arrow {
 	rules := slices.Clone(forbidden)
 	for _, library := range libraries {
 		for _, service := range services {
@@ -74,9 +75,13 @@ func TestImports_OnlyGoDown(t *testing.T) {
 				remedy: "move the shared code down to a service or a library"})
 		}
 	}
+	return rules
+}
+
+func TestImports_OnlyGoDown(t *testing.T) {
 	graph := imports(packages(t))
 	for _, p := range packages(t) {
-		for _, rule := range rules {
+		for _, rule := range arrows() {
 			if !within(p.ImportPath, rule.from) {
 				continue
 			}
@@ -92,7 +97,7 @@ func TestImports_OnlyGoDown(t *testing.T) {
 // its package may import, and the packages in forTests.
 func TestImports_TestsKeepToTheArrows(t *testing.T) {
 	for _, p := range packages(t) {
-		for _, rule := range forbidden {
+		for _, rule := range arrows() {
 			if !within(p.ImportPath, rule.from) {
 				continue
 			}
@@ -147,7 +152,7 @@ func TestImports_LibrariesDoNotLog(t *testing.T) {
 // TestArrows_NameWhatExists finds rules that check nothing because a package was renamed.
 func TestArrows_NameWhatExists(t *testing.T) {
 	named := slices.Collect(maps.Keys(alone))
-	for _, rule := range forbidden {
+	for _, rule := range arrows() {
 		named = append(named, rule.from, rule.to)
 		if rule.except != "" {
 			named = append(named, rule.except)

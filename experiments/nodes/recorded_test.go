@@ -1,9 +1,8 @@
-package nodeagent
+package nodes
 
 import (
 	"context"
 	"io"
-	"syscall"
 	"testing"
 
 	"fermata/experiments/guests"
@@ -55,14 +54,8 @@ func TestAgent_RecordedFramesOutliveItBeforeTheRelease(t *testing.T) {
 		t.Errorf("after the agent's restart %d frames are held and %d were injected, want %d", card.FramesHeld, card.FramesInjected, count)
 	}
 	// If the data plane dies, the agent takes the frames from a file in the guest's directory.
-	first := n.agent.wire.Process.Incarnation()
-	if err := syscall.Kill(n.agent.wire.Process.PID(), syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
-	waittest.Until(r.t, stepBudget, "another data plane to hold the frames", func() bool {
-		now := n.agent.wire.Process.Incarnation()
-		return now != "" && now != first && r.card("n1").FramesHeld == count
-	})
+	r.killDataPlane("n1")
+	waittest.Until(r.t, stepBudget, "the new data plane to hold the frames", func() bool { return r.card("n1").FramesHeld == count })
 	if card := r.card("n1"); card.FramesInjected != count {
 		t.Errorf("after the data plane's death %d frames were injected, want %d", card.FramesInjected, count)
 	}
@@ -115,6 +108,12 @@ func (r *rig) putObject(kind, name string, data []byte) (*api.ImageObject, []str
 // card returns the status of the only NIC of the node's only guest.
 func (r *rig) card(node string) *api.NICStatus {
 	r.t.Helper()
+	return r.status(node).Nics[0]
+}
+
+// status returns the status of the node's only guest, which has one NIC.
+func (r *rig) status(node string) *api.GuestStatus {
+	r.t.Helper()
 	info, err := r.nodes[node].client.Describe(r.t.Context(), &api.DescribeRequest{})
 	if err != nil {
 		r.t.Fatal(err)
@@ -122,5 +121,5 @@ func (r *rig) card(node string) *api.NICStatus {
 	if len(info.Guests) != 1 || len(info.Guests[0].Nics) != 1 {
 		r.t.Fatalf("node %s has %v, want one guest with a card", node, info.Guests)
 	}
-	return info.Guests[0].Nics[0]
+	return info.Guests[0]
 }

@@ -1,14 +1,16 @@
-package nodeagent
+// Package nodes tests node agents with Linux guests that check themselves. The agents run in the
+// process of the tests, which take the place of the coordinator.
+package nodes
 
 import (
 	"bytes"
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,43 +23,16 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/imageio/repository"
-	"fermata/nodeagent/dataplane"
-	"fermata/nodeagent/watchdog"
+	"fermata/nodeagent"
+	"fermata/nodeagent/nodeagenttest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
-	"fermata/vmm/qmp"
-	"fermata/vmm/uffd"
 )
 
-// TestMain lets the test binary also run as the watchdog and the data plane of its agents.
-func TestMain(m *testing.M) {
-	if len(os.Args) == 3 && os.Args[1] == "data-plane" {
-		if err := dataplane.Main(context.Background(), os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-	if len(os.Args) == 2 && os.Args[1] == "watchdog" {
-		err := watchdog.Serve(context.Background(), os.Stdin, watchdog.Rescue{Revoke: uffd.Revoke, Resume: func(ctx context.Context, socket string) error {
-			c, err := qmp.Dial(ctx, socket)
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			return c.Cont(ctx)
-		}})
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
-	os.Exit(m.Run())
-}
+func TestMain(m *testing.M) { nodeagenttest.Main(m) }
 
 const (
 	bootBudget = 2 * time.Minute
@@ -76,8 +51,7 @@ type rig struct {
 
 type rigNode struct {
 	name   string
-	cfg    Config
-	agent  *Agent
+	cfg    nodeagent.Config
 	client api.NodeClient
 	cancel context.CancelFunc
 	done   chan error
@@ -122,9 +96,9 @@ func (r *rig) add(name string) *rigNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &rigNode{name: name, cfg: Config{
+	n := &rigNode{name: name, cfg: nodeagent.Config{
 		Name: name, StateDir: filepath.Join(t.TempDir(), name), MemoryDir: mem, Repository: repository.Config{Dir: r.repo},
-		Listen: freeAddress(t), FabricListen: freeAddress(t), Plaintext: true, AllowedPaths: []string{"/"},
+		Listen: nodeagenttest.FreeAddress(t), FabricListen: nodeagenttest.FreeAddress(t), Plaintext: true, AllowedPaths: []string{"/"},
 		MemoryBytes: 1 << 30, CaptureBytes: 1 << 30, Watchdog: []string{exe, "watchdog"}, DataPlane: []string{exe, "data-plane"}, DestroyOn: context.Canceled,
 		Logger: hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.Debug, Output: testWriter{t}}),
 	}}
@@ -140,23 +114,13 @@ func (w testWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func (r *rig) start(name string) {
 	r.t.Helper()
 	n := r.nodes[name]
-	a, err := New(n.cfg)
+	a, err := nodeagent.New(n.cfg)
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	n.agent = a
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan error, 1)
 	go func(done chan<- error) { done <- a.Run(ctx) }(n.done)
@@ -189,6 +153,29 @@ func (r *rig) stop(name string) {
 	case <-time.After(stepBudget):
 		r.t.Errorf("agent %s is still running %s after it was told to exit", name, stepBudget)
 	}
+}
+
+// killDataPlane kills the data plane of a node and waits until the agent has started another one.
+func (r *rig) killDataPlane(node string) {
+	r.t.Helper()
+	pid := func() (int, error) {
+		text, err := os.ReadFile(filepath.Join(r.nodes[node].cfg.StateDir, "data-plane.pid"))
+		if err != nil {
+			return 0, err
+		}
+		return strconv.Atoi(strings.TrimSpace(string(text)))
+	}
+	first, err := pid()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
+		r.t.Fatal(err)
+	}
+	waittest.Until(r.t, stepBudget, "another data plane", func() bool {
+		now, err := pid()
+		return err == nil && now != first
+	})
 }
 
 func (r *rig) spec(index int) *api.GuestSpec {
@@ -583,20 +570,13 @@ func TestAgent_ReplacesItsDataPlane(t *testing.T) {
 	r.create(1, where, nil, nil)
 	r.running(where)
 	r.checkpoint(2)
-	n := r.nodes["n1"]
 	before := canary(r.console("n2", 2)).Received
-	if err := syscall.Kill(n.agent.wire.Process.PID(), syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	r.killDataPlane("n1")
 	waittest.Until(r.t, stepBudget, "traffic to continue", func() bool { return canary(r.console("n2", 2)).Received > before+500 })
 	for i, node := range where {
 		if c := canary(r.console(node, i)); c.Doubled != 0 || c.Reordered != 0 {
 			t.Errorf("canary of guest %d after the death of a data plane: %+v, want no datagram doubled or reordered", i, c)
 		}
-	}
-	// The guests have the colour of the last round, not that of the start of their incarnation.
-	if s, err := n.agent.wire.Plane.ClusterStats("c"); err != nil || s.Epoch != 2 {
-		t.Errorf("epoch in the new data plane: %d, %v, want 2", s.Epoch, err)
 	}
 	if images, _, _ := r.checkpoint(3); len(images) != 2 {
 		t.Errorf("%d images, want 2", len(images))

@@ -1,0 +1,55 @@
+// Package nodeagenttest helps tests to run real node agents in their own process.
+//
+// Only tests import it.
+package nodeagenttest
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"testing"
+
+	"fermata/nodeagent/dataplane"
+	"fermata/nodeagent/watchdog"
+	"fermata/vmm/qmp"
+	"fermata/vmm/uffd"
+)
+
+// Main runs the tests of a package; call it from TestMain. With the argument "watchdog" or
+// "data-plane", the test binary runs as that process of an agent instead.
+func Main(m *testing.M) {
+	if len(os.Args) == 3 && os.Args[1] == "data-plane" {
+		if err := dataplane.Main(context.Background(), os.Args[2]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	if len(os.Args) == 2 && os.Args[1] == "watchdog" {
+		err := watchdog.Serve(context.Background(), os.Stdin, watchdog.Rescue{Revoke: uffd.Revoke, Resume: func(ctx context.Context, socket string) error {
+			c, err := qmp.Dial(ctx, socket)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			return c.Cont(ctx)
+		}})
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	os.Exit(m.Run())
+}
+
+// FreeAddress returns a loopback address on which nobody listens.
+func FreeAddress(t *testing.T) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return l.Addr().String()
+}
