@@ -26,7 +26,7 @@ type Node struct {
 	Guests  []*api.GuestSpec // at least one, sorted by name
 }
 
-// Run runs the suite. It calls newNode once for each test.
+// Run runs the tests of the suite in parallel. It calls newNode once for each of them.
 func Run(t *testing.T, newNode func(*testing.T) Node) {
 	for _, test := range []struct {
 		name string
@@ -46,7 +46,10 @@ func Run(t *testing.T, newNode func(*testing.T) Node) {
 		{"OtherGuestsAreRefused", otherGuests},
 		{"DestroyEndsGuestsAndRound", destroyInRound},
 	} {
-		t.Run(test.name, func(t *testing.T) { test.run(newRig(t, newNode(t))) })
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			test.run(newRig(t, newNode(t)))
+		})
 	}
 }
 
