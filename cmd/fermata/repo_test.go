@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/view"
+	"fermata/imageio/catalog"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
@@ -184,6 +185,24 @@ func TestRepo_DamageIsReported(t *testing.T) {
 		r := fermata(t, nil, args...)
 		if r.status != 10 || !strings.Contains(r.stdout, "damaged: 3 checkpoints") || !strings.Contains(r.stderr, "damaged objects: ") {
 			t.Errorf("%s: %+v", verb, r)
+		}
+	}
+}
+
+// TestRepo_StatsShowRecordedDamage: stats reads no pages, so only the record reveals their damage.
+func TestRepo_StatsShowRecordedDamage(t *testing.T) {
+	dir := testRepository(t)
+	r, err := repository.Open(t.Context(), repository.Config{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := []catalog.Damage{{Object: "page", Reason: "wrong hash", Guests: []string{"a"}}}
+	if err := r.RecordDamage(t.Context(), manifest.Round{Cluster: "demo", Epoch: 2}, found, true); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range document[view.RepoStats](t, "repo", "stats", "--repository", dir).Checkpoints {
+		if strings.Contains(c.Damage, "affects guests a") != (c.ID == "demo@2") || c.RawBytes == 0 {
+			t.Errorf("%+v; want sizes for all checkpoints, and damage only for demo@2", c)
 		}
 	}
 }

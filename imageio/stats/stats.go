@@ -38,10 +38,11 @@ type CheckpointStats struct {
 	Label        string
 	RawBytes     uint64
 	NonZeroBytes uint64
-	UniqueBytes  uint64 // size of its distinct pages
-	NewBytes     uint64 // size of its distinct pages that no earlier checkpoint in this list contains
-	StoredBytes  uint64 // length that its round added to packs, compressed
-	Err          error  // why the checkpoint cannot be counted; other fields may then be zero
+	UniqueBytes  uint64               // size of its distinct pages
+	NewBytes     uint64               // size of its distinct pages that no earlier checkpoint in this list contains
+	StoredBytes  uint64               // length that its round added to packs, compressed
+	Err          error                // why the checkpoint cannot be counted; other fields may then be zero
+	Damage       *catalog.KnownDamage // what verifications have found; nil if nothing
 	Guests       []GuestStats
 }
 
@@ -116,7 +117,7 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 	var all tree.IDSet
 	for i, e := range entries {
 		progress(i, len(entries))
-		c := CheckpointStats{Cluster: owners[i], Epoch: e.Epoch, Err: e.Err}
+		c := CheckpointStats{Cluster: owners[i], Epoch: e.Epoch, Err: e.Err, Damage: e.Damage}
 		if e.Err == nil {
 			c.Created, c.Label, c.StoredBytes = time.Unix(0, e.Manifest.CreatedUnixNS).UTC(), e.Manifest.Label, e.Manifest.Stats.StoredBytes
 			c.Err = c.count(ctx, r, e.Manifest, &all)

@@ -60,8 +60,11 @@ func OfRepoStats(s *stats.Stats) RepoStats {
 		v := RepoCheckpointStats{ID: checkpointName(c.Cluster, c.Epoch), Created: Instant{c.Created}, Label: c.Label,
 			RawBytes: c.RawBytes, NonZeroBytes: c.NonZeroBytes, UniqueBytes: c.UniqueBytes, NewBytes: c.NewBytes,
 			StoredBytes: c.StoredBytes, Guests: []RepoGuestStats{}}
-		if c.Err != nil {
+		switch {
+		case c.Err != nil:
 			v.Damage = c.Err.Error()
+		case c.Damage != nil:
+			v.Damage = c.Damage.String()
 		}
 		for _, g := range c.Guests {
 			v.Guests = append(v.Guests, RepoGuestStats(g))
