@@ -296,8 +296,8 @@ func TestRestart_WalksBackOverDamage(t *testing.T) {
 			damaged++
 		}
 	}
-	if len(list.GetCheckpoints()) != 4 || damaged != 1 {
-		t.Errorf("%d checkpoints are listed and %d are damaged, want 4 and 1", len(list.GetCheckpoints()), damaged)
+	if len(list.GetCheckpoints()) != 4 || damaged != 3 {
+		t.Errorf("%d checkpoints are listed and %d are damaged, want 4 and 3", len(list.GetCheckpoints()), damaged)
 	}
 	shown, err := c.GetCheckpoint(t.Context(), &api.GetCheckpointRequest{Id: all[2].GetId()})
 	if err != nil || !strings.Contains(shown.GetDamage(), "pack") {
@@ -308,7 +308,7 @@ func TestRestart_WalksBackOverDamage(t *testing.T) {
 	if err != nil || !hit {
 		t.Errorf("verification: %v, %v; want damage and the guests it affects", e, err)
 	}
-	// From now on the damage is known and shown with the checkpoint.
+	// The damage is shown with the checkpoint.
 	list, err = c.ListCheckpoints(t.Context(), &api.ListCheckpointsRequest{Cluster: "web"})
 	if err != nil || !strings.Contains(list.GetCheckpoints()[1].GetDamage(), "affects guests") {
 		t.Errorf("list entry of a checkpoint that a verification found damaged: %v, %v", list.GetCheckpoints()[1], err)

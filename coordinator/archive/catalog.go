@@ -215,3 +215,23 @@ func (a *Archive) Verify(ctx context.Context, cluster string, epoch uint64, prog
 	}
 	return out, nil
 }
+
+// ConfirmDamage verifies a checkpoint that a reader has reported as damaged, unless its damage
+// is already known. The verification records what it finds. The report alone is not enough,
+// because the fault may lie with the reader's machine.
+func (a *Archive) ConfirmDamage(ctx context.Context, cluster string, epoch uint64, progress func(done, total int64)) error {
+	known, err := a.storage(ctx).KnownDamage(ctx, cluster, epoch)
+	if err != nil || known != nil {
+		return err
+	}
+	report, err := a.Verify(ctx, cluster, epoch, progress)
+	switch {
+	case err != nil:
+		return err
+	case report.GetUnrecorded() != "":
+		return errors.New(report.GetUnrecorded())
+	case len(report.GetDamage()) == 0:
+		a.log.Warn("checkpoint is intact although it was reported as damaged", "cluster", cluster, "epoch", epoch)
+	}
+	return nil
+}

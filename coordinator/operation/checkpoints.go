@@ -11,6 +11,11 @@ import (
 // stepVerify is the only step of a verification in progress events.
 const stepVerify = "verify"
 
+// verified reports how many bytes a verification has read.
+func (p Progress) verified(done, total int64) {
+	p(&api.Event{Step: stepVerify, DoneBytes: uint64(done), TotalBytes: uint64(total)})
+}
+
 // Verify reads and verifies every byte of a checkpoint. Damage is part of the report, not
 // an error.
 func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Progress) (*api.Event, error) {
@@ -20,9 +25,7 @@ func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Pro
 	}
 	defer end()
 	p(&api.Event{Step: stepVerify})
-	report, err := r.Archive.Verify(ctx, cluster, epoch, func(done, total int64) {
-		p(&api.Event{Step: stepVerify, DoneBytes: uint64(done), TotalBytes: uint64(total)})
-	})
+	report, err := r.Archive.Verify(ctx, cluster, epoch, p.verified)
 	if err != nil {
 		return nil, asked(ctx, err)
 	}

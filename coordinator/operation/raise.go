@@ -42,6 +42,7 @@ type raising struct {
 	op          string             // ID in the store; empty: not begun
 	incarnation deploy.Incarnation // of the latest attempt
 	notEnded    []string           // nodes on which guests of an earlier incarnation may remain, each with the reason
+	warnings    []string           // for the report
 }
 
 // target says where the guests will run and what they are made from.
@@ -289,6 +290,15 @@ func (r *raising) left(node, reason string) {
 	r.notEnded = append(r.notEnded, fmt.Sprintf("node %s: %s", node, reason))
 	r.Logger.Warn("guests of an earlier incarnation may remain on a node", "cluster", r.cluster, "node", node, "reason", reason)
 	r.p(&api.Event{Step: deploy.StepDestroy, Node: node, Text: "guests of the earlier incarnation may remain: " + reason})
+}
+
+// warn reports a problem that does not stop the operation. The operator sees it at once, and
+// again in the report.
+func (r *raising) warn(step, problem string, cause error) {
+	warning := fmt.Sprintf("%s (%s)", problem, text.OneLine(cause))
+	r.warnings = append(r.warnings, warning)
+	r.Logger.Warn("operation continues despite a problem", "cluster", r.cluster, "problem", problem, "error", cause)
+	r.p(&api.Event{Step: step, Text: warning})
 }
 
 // clear ends the guests that an earlier incarnation of the cluster may have left, on every

@@ -28,6 +28,7 @@ type restart struct {
 
 	candidates []uint64 // epochs still to try, in order
 	source     *source  // set by plan
+	suspects   []uint64 // epochs of all checkpoints found damaged
 	skipped    []string // newer checkpoints found damaged
 	damage     error    // error of the last of them
 }
@@ -67,8 +68,8 @@ func (r *restart) rehearse(ctx context.Context) (*api.Event, error) {
 		return nil, err
 	}
 	defer end()
-	if err := r.plan(ctx); err != nil {
-		return nil, err
+	if err := r.choose(ctx); err != nil {
+		return nil, r.failed(ctx, err)
 	}
 	return &api.Event{Result: &api.Event_Restart{Restart: r.report(r.source)}}, nil
 }
@@ -111,7 +112,13 @@ func (r *restart) recover(ctx context.Context) error {
 	})
 }
 
-func (r *restart) plan(ctx context.Context) error { return r.failed(ctx, r.choose(ctx)) }
+func (r *restart) plan(ctx context.Context) error {
+	err := r.failed(ctx, r.choose(ctx))
+	if err != nil { // otherwise run records the damage
+		r.recordDamage(ctx)
+	}
+	return err
+}
 
 func (r *restart) choose(ctx context.Context) (err error) {
 	if r.candidates, err = r.epochs(ctx); err != nil {
@@ -144,27 +151,6 @@ func (r *restart) next(ctx context.Context) error {
 		}
 	}
 	return r.withSkipped(fault.Wrap(fault.Corrupt, r.damage, "none of the checkpoints of cluster %s is intact (%d tried)", r.cluster, len(r.skipped)))
-}
-
-// skip notes that a checkpoint is damaged, and reports whether another one may be tried.
-func (r *restart) skip(ctx context.Context, epoch uint64, err error) bool {
-	if r.from != 0 || fault.ClassOf(err) != fault.Corrupt || ctx.Err() != nil {
-		return false
-	}
-	id := record.ID(r.cluster, epoch)
-	r.skipped = append(r.skipped, fmt.Sprintf("%s: %s", id, text.OneLine(err)))
-	r.Logger.Warn("checkpoint is damaged, trying the one before it", "cluster", r.cluster, "epoch", epoch, "error", err)
-	r.p(&api.Event{Step: string(store.Restart), Text: fmt.Sprintf("%s is damaged, trying the one before it: %s", id, text.OneLine(err))})
-	r.damage = err
-	return true
-}
-
-// withSkipped adds the checkpoints that were skipped to an error.
-func (r *restart) withSkipped(err error) error {
-	if len(r.skipped) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w (damaged and skipped: %s)", err, strings.Join(r.skipped, "; "))
 }
 
 // epochs returns the checkpoints to try, in order.
@@ -221,9 +207,12 @@ const maxRaises = 3
 
 func (r *restart) run(ctx context.Context) (*api.Event, error) {
 	report, err := r.restore(ctx)
+	err = r.failed(ctx, err)
+	r.recordDamage(ctx)
 	if err != nil {
-		return nil, r.failed(ctx, err)
+		return nil, err
 	}
+	report.Warnings = r.warnings
 	return &api.Event{Result: &api.Event_Restart{Restart: report}}, nil
 }
 

@@ -3065,6 +3065,7 @@ type RestartReport struct {
 	// memory blocks of its machine.
 	FirmwareReplaced []string `protobuf:"bytes,10,rep,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // guests that got the firmware of their nodes instead, each with the blocks
 	MemoryMissing    []string `protobuf:"bytes,11,rep,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // guests that may not survive a reboot, each with the blocks and what to do
+	Warnings         []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`                                         // problems with the repository that did not stop the restart
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3172,6 +3173,13 @@ func (x *RestartReport) GetFirmwareReplaced() []string {
 func (x *RestartReport) GetMemoryMissing() []string {
 	if x != nil {
 		return x.MemoryMissing
+	}
+	return nil
+}
+
+func (x *RestartReport) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -6198,7 +6206,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fdisks_reason\x18\" \x01(\tR\vdisksReason\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18# \x01(\x04R\tdiskBytes\x12&\n" +
-	"\x0fdisk_read_bytes\x18$ \x01(\x04R\rdiskReadBytes\"\x9d\x03\n" +
+	"\x0fdisk_read_bytes\x18$ \x01(\x04R\rdiskReadBytes\"\xb9\x03\n" +
 	"\rRestartReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x04plan\x18\x02 \x03(\v2\x16.fermata.v1.AssignmentR\x04plan\x12\x17\n" +
@@ -6212,7 +6220,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\tnot_ended\x18\t \x03(\tR\bnotEnded\x12+\n" +
 	"\x11firmware_replaced\x18\n" +
 	" \x03(\tR\x10firmwareReplaced\x12%\n" +
-	"\x0ememory_missing\x18\v \x03(\tR\rmemoryMissing\"o\n" +
+	"\x0ememory_missing\x18\v \x03(\tR\rmemoryMissing\x12\x1a\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\"o\n" +
 	"\n" +
 	"Assignment\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +

@@ -299,6 +299,7 @@ func (s *Server) Restart(r *api.RestartRequest, stream grpc.ServerStreamingServe
 	if r.GetRollback() && !r.GetDryRun() {
 		report.FirmwareReplaced = []string{"guest a: pc.bios by /usr/share/seabios/bios-256k.bin", "guest b: pc.bios by /usr/share/seabios/bios-256k.bin"}
 		report.MemoryMissing = []string{"guest b: vga.rom; it may not survive a reboot: restart from an existing later checkpoint, or take a new one after a clean `fermata cluster start demo`"}
+		report.Warnings = []string{"the restart has no hold on its checkpoint; do not prune the repository while it runs (read-only file system)"}
 	}
 	return send(stream, &api.Event{Step: "create", Node: "node1", Guest: "a", DoneBytes: 1, TotalBytes: 2},
 		&api.Event{Result: &api.Event_Restart{Restart: report}})

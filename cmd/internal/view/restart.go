@@ -26,6 +26,8 @@ type Restart struct {
 	// Guests for which the checkpoint lacks some memory, each with the names of its memory blocks.
 	FirmwareReplaced []string `json:"firmware_replaced"` // the firmware of the node replaced this memory
 	MemoryMissing    []string `json:"memory_missing"`    // the guest may not survive a reboot; each with the way out
+
+	Warnings []string `json:"warnings"` // problems with the repository that did not stop the restart
 }
 
 // Assignment says on which node a guest is restored.
@@ -51,6 +53,7 @@ func OfRestartReport(m *api.RestartReport) Restart {
 		NotEnded: list(m.GetNotEnded()),
 
 		FirmwareReplaced: list(m.GetFirmwareReplaced()), MemoryMissing: list(m.GetMemoryMissing()),
+		Warnings: list(m.GetWarnings()),
 	}
 }
 
@@ -74,6 +77,7 @@ func (d Restart) WriteTable(w io.Writer) error {
 	}{
 		{"clock not stepped", d.ClockNotStepped}, {"not ended", d.NotEnded},
 		{"firmware replaced", d.FirmwareReplaced}, {"memory missing", d.MemoryMissing},
+		{"warning", d.Warnings},
 	} {
 		for _, s := range note.about {
 			if _, err := fmt.Fprintf(w, "%s: %s\n", note.what, render.Clean(s)); err != nil {
