@@ -28,6 +28,7 @@ package coordinator
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -123,13 +124,8 @@ func (c *Coordinator) Run(ctx context.Context) (err error) {
 }
 
 func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err error) {
-	if c.archive, err = archive.Open(ctx, c.cfg.Repository, c.log); err != nil {
+	if c.archive, err = archive.Open(ctx, c.cfg.Repository, c.installation(), c.log); err != nil {
 		return err
-	}
-	if c.cfg.Identity != nil {
-		if err := c.archive.Own(ctx, c.cfg.Identity.Installation(), c.advertised()); err != nil {
-			return err
-		}
 	}
 	c.nodes = nodeconn.New(c.cfg.Identity)
 	defer func() { err = errors.Join(err, c.nodes.Close()) }()
@@ -204,12 +200,26 @@ func nameable(a string) string {
 	if !address.Wildcard(a) {
 		return a
 	}
+	_, port, _ := net.SplitHostPort(a) // a is the address of a listener and has a port
+	return net.JoinHostPort(hostname(), port)
+}
+
+func hostname() string {
 	host, err := os.Hostname()
 	if err != nil {
-		host = "localhost"
+		return "localhost"
 	}
-	_, port, _ := net.SplitHostPort(a) // a is the address of a listener and has a port
-	return net.JoinHostPort(host, port)
+	return host
+}
+
+// installation identifies this installation by its certificate authority. One without TLS
+// cannot leave its machine, so the host name identifies it. Both survive the loss of etcd.
+func (c *Coordinator) installation() archive.Installation {
+	if c.cfg.Identity != nil {
+		return archive.Installation{ID: c.cfg.Identity.Installation(), Name: c.advertised()}
+	}
+	name := "plaintext on " + hostname()
+	return archive.Installation{ID: fmt.Sprintf("%x", sha256.Sum256([]byte(name))), Name: name}
 }
 
 // serve answers calls until ctx ends. It then cancels the calls in flight and the automatic

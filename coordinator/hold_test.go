@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"fermata/coordinator"
@@ -85,6 +86,7 @@ func TestCoordinator_RefusesAnotherInstallationsRepository(t *testing.T) {
 	}
 	err = runOn(t, dir, west)
 	wantFault(t, err, fault.Mismatch, "east", "fermata repo release --repository "+dir)
+	wantFault(t, runOn(t, dir, nil), fault.Mismatch, "east")
 	if _, err := r.Disown(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -96,6 +98,57 @@ func TestCoordinator_RefusesAnotherInstallationsRepository(t *testing.T) {
 	}
 	err = runOn(t, dir, east)
 	wantFault(t, err, fault.Mismatch, "repo release")
+}
+
+func TestCoordinator_OwnsItsRepositoryWithoutTLS(t *testing.T) {
+	l := newLab(t, "n1")
+	l.ready(0).stop()
+	wantFault(t, runOn(t, l.repoDir(), newIdentity(t)), fault.Mismatch, "plaintext on")
+}
+
+// TestCoordinator_ChecksTheOwnerAgain starts a coordinator that cannot read the owner record. It
+// must not touch a checkpoint until it knows that no other installation owns the repository.
+func TestCoordinator_ChecksTheOwnerAgain(t *testing.T) {
+	l := newLab(t, "n1")
+	ctx := t.Context()
+	c := l.ready(0)
+	id := c.taken("web", 1)[0].GetId()
+	c.stop()
+	path := filepath.Join(l.repoDir(), "owner")
+	if err := errors.Join(os.RemoveAll(path), os.Symlink(path, path)); err != nil {
+		t.Fatal(err)
+	}
+	c = l.ready(0)
+	rollback := &api.RestartRequest{Cluster: "web", Rollback: true}
+	wantRefusals := func(reason string) {
+		t.Helper()
+		errs := map[string]error{}
+		_, errs["checkpoint"] = c.checkpoint("web")
+		_, errs["rollback"] = c.restart(rollback)
+		_, errs["delete"] = c.DeleteCheckpoint(ctx, &api.DeleteCheckpointRequest{Id: id})
+		for command, err := range errs {
+			if err == nil || !strings.Contains(err.Error(), reason) {
+				t.Errorf("%s: %v, want an error with %q", command, err, reason)
+			}
+		}
+	}
+	wantRefusals("owner of repository")
+	if err := errors.Join(os.Remove(path), l.repo.Own(ctx, "east", "east")); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusals("belongs to installation east")
+	if _, err := l.repo.Disown(ctx); err != nil {
+		t.Fatal(err)
+	}
+	heal := l.readOnly(syscall.EROFS)
+	if _, err := c.restart(rollback); err != nil {
+		t.Errorf("rollback from a read-only repository without an owner: %v", err)
+	}
+	heal()
+	c.mustCheckpoint("web")
+	if _, err := l.repo.Owner(ctx); err != nil {
+		t.Errorf("owner after a checkpoint: %v", err)
+	}
 }
 
 // newIdentity returns the identity of a coordinator in a new installation.

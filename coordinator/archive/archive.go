@@ -30,20 +30,31 @@ const glanceBudget = 15 * time.Second
 //
 // Concurrency: safe for use by several goroutines.
 type Archive struct {
-	repo *repository.Repository // immutable; only used through storage
-	dir  string                 // immutable
-	log  hclog.Logger
+	repo         *repository.Repository // immutable; only used through storage
+	dir          string                 // immutable
+	installation Installation           // immutable
+	log          hclog.Logger
 }
 
 // Open opens an existing repository. It never creates one: a missing repository usually
 // means that its file system is not mounted. Open returns when ctx ends, even if the file
-// system does not answer.
-func Open(ctx context.Context, cfg repository.Config, log hclog.Logger) (*Archive, error) {
+// system does not answer. It refuses the repository of another installation.
+func Open(ctx context.Context, cfg repository.Config, installation Installation, log hclog.Logger) (*Archive, error) {
 	repo, err := open(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	return &Archive{repo: repo, dir: cfg.Dir, log: log}, nil
+	a := &Archive{repo: repo, dir: cfg.Dir, installation: installation, log: log}
+	ctx, cancel := a.glance(ctx)
+	defer cancel()
+	switch err := a.Own(ctx); {
+	case fault.ClassOf(err) == fault.Mismatch, errors.Is(err, repository.ErrCorrupt), errors.Is(err, repository.ErrNewerFormat):
+		return nil, err
+	case err != nil: // operations that depend on the owner check it again
+		log.Warn("cannot mark the repository as owned by this installation", "repository", a.dir, "error", err)
+	}
+	a.keepReserve(ctx)
+	return a, nil
 }
 
 // storage returns the repository for one call.

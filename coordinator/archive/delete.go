@@ -20,6 +20,9 @@ type Operations func(context.Context) ([]store.Operation, error)
 //
 // Preconditions: nothing reads or writes packs.
 func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driven Operations) (freed uint64, err error) {
+	if err := a.CheckOwner(ctx); err != nil {
+		return 0, err
+	}
 	freed, err = prune.Delete(ctx, a.storage(ctx), cluster, epoch)
 	if err != nil {
 		return 0, err
@@ -33,10 +36,10 @@ func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driv
 	return freed + more, nil
 }
 
-// keepReserve creates the reserve of the repository again, which a deletion may have used.
+// keepReserve creates the reserve of the repository if it is missing or was used.
 func (a *Archive) keepReserve(ctx context.Context) {
 	if err := a.storage(ctx).KeepReserve(ctx); err != nil {
-		a.log.Warn("cannot keep the reserve of the repository", "error", err)
+		a.log.Warn("cannot keep the reserve of the repository; if the file system fills up, deleting checkpoints may fail", "repository", a.dir, "error", err)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"fermata/coordinator/record"
 	"fermata/imageio/repository"
-	"fermata/protocol/fault"
 )
 
 // Hold protects the packs of a checkpoint from being pruned until the restart into epoch,
@@ -41,28 +40,4 @@ func (a *Archive) LetGo(ctx context.Context, cluster string, epoch uint64) {
 	if err := a.storage(ctx).Release(ctx, cluster, epoch); err != nil {
 		a.log.Warn("cannot release the hold of a restart on its checkpoint", "cluster", cluster, "epoch", epoch, "error", err)
 	}
-}
-
-// Own makes sure that no other installation uses the repository, because clusters of the
-// same name would get mixed up. An installation is identified by its certificate authority.
-// One without TLS has no authority, but cannot leave its machine. name is the address of
-// this installation.
-func (a *Archive) Own(ctx context.Context, installation, name string) error {
-	ctx, cancel := a.glance(ctx)
-	defer cancel()
-	err := a.storage(ctx).Own(ctx, installation, name)
-	var other *repository.OwnedError
-	switch {
-	case errors.As(err, &other):
-		return fault.New(fault.Mismatch, "repository %s belongs to installation %s; this one is %.16s; give each installation a repository of its own, or, once the other no longer uses it, release it with fermata repo release --repository %s",
-			a.dir, other.Owner, installation, a.dir)
-	case errors.Is(err, repository.ErrCorrupt), errors.Is(err, repository.ErrNewerFormat):
-		return err
-	case err != nil: // full or read-only: no clusters can get mixed up that are not already
-		a.log.Warn("cannot mark the repository as owned by this installation", "repository", a.dir, "error", err)
-	}
-	if err := a.storage(ctx).KeepReserve(ctx); err != nil {
-		a.log.Warn("cannot keep the reserve of the repository; if the file system fills up, deleting checkpoints may fail", "repository", a.dir, "error", err)
-	}
-	return nil
 }

@@ -14,6 +14,9 @@ import (
 //
 // Preconditions: nothing reads or writes packs.
 func (a *Archive) Retain(ctx context.Context, c store.Cluster, keep prune.Retention) error {
+	if err := a.CheckOwner(ctx); err != nil {
+		return err
+	}
 	cluster := c.Name
 	plan, err := prune.NewPlan(ctx, a.storage(ctx), prune.Options{
 		Retention: keep, Clusters: []string{cluster}, Spare: func(all []prune.Decision) { spare(c, all) },

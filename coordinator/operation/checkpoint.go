@@ -116,6 +116,9 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	if err := c.settleBefore(ctx, name); err != nil {
 		return nil, err
 	}
+	if err := c.Archive.Own(ctx); err != nil {
+		return nil, err
+	}
 	epoch, err := c.nextEpoch(ctx, name, nil)
 	if err != nil {
 		return nil, err

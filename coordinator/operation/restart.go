@@ -121,6 +121,9 @@ func (r *restart) plan(ctx context.Context) error {
 }
 
 func (r *restart) choose(ctx context.Context) (err error) {
+	if err := r.Archive.CheckOwner(ctx); err != nil {
+		return err
+	}
 	if r.candidates, err = r.epochs(ctx); err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ func (e *OwnedError) Is(target error) bool { return target == ErrOwned }
 // Owner is the installation whose clusters a repository holds. Names of clusters are
 // unique only within one installation.
 type Owner struct {
-	Installation string // identifies it: the SHA-256 of its certificate authority's public key
+	Installation string // identifies it; FORMAT.md says how
 	Name         string // for people
 	Since        time.Time
 }
