@@ -56,6 +56,33 @@ func TestRestart_HoldsItsCheckpoint(t *testing.T) {
 	}
 }
 
+func TestRestart_WarnsWithoutAHold(t *testing.T) {
+	l := newLab(t, "n1")
+	c := l.ready(0)
+	c.taken("web", 1)
+	l.readOnly(syscall.ENOSPC)
+	report, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
+	if w := report.GetWarnings(); err != nil || len(w) != 1 || !strings.Contains(w[0], "no hold") {
+		t.Errorf("rollback: %v, %v; want a warning about the hold", report, err)
+	}
+}
+
+func TestRestart_CreatesTheReserveAgain(t *testing.T) {
+	l := newLab(t, "n1")
+	c := l.ready(0)
+	c.taken("web", 1)
+	reserve := filepath.Join(l.repoDir(), "reserve")
+	if err := os.Remove(reserve); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(reserve); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestCoordinator_MakesNoRepository: a directory without a repository is most often a
 // missing mount. An empty repository in its place would look as if all checkpoints were
 // lost.

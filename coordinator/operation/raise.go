@@ -16,6 +16,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -139,10 +140,8 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 	if err := r.record(ctx, tg); err != nil {
 		return brought{}, err
 	}
-	if tg.checkpoint != 0 {
-		if err := r.Archive.Hold(ctx, r.cluster, tg.checkpoint, r.incarnation.Epoch); err != nil {
-			return brought{}, err
-		}
+	if err := r.hold(ctx, tg); err != nil {
+		return brought{}, err
 	}
 	if r.replaces() {
 		ctx = r.Term.Context()
@@ -328,6 +327,20 @@ func (r *raising) clear(ctx context.Context, tg target) error {
 		}
 	}
 	return err
+}
+
+// hold protects the target's checkpoint, if it has one, from pruning. A repository that cannot
+// record the hold must not keep a cluster down, so hold fails only if the checkpoint is gone.
+func (r *raising) hold(ctx context.Context, tg target) error {
+	if tg.checkpoint == 0 {
+		return nil
+	}
+	err := r.Archive.Hold(ctx, r.cluster, tg.checkpoint, r.incarnation.Epoch)
+	if err == nil || errors.Is(err, repository.ErrNotFound) {
+		return err
+	}
+	r.warn(string(r.kind), "the restart has no hold on its checkpoint; do not prune the repository while it runs", err)
+	return nil
 }
 
 // letGo releases the checkpoint that the latest attempt has read.

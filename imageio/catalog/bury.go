@@ -16,11 +16,7 @@ import (
 //
 // On error: IsFull reports true if there is still no room.
 func (c *Catalog) Bury(ctx context.Context, e manifest.Round) error {
-	err := c.bury(ctx, e)
-	if IsFull(err) && c.spendReserve() {
-		err = c.bury(ctx, e)
-	}
-	return err
+	return c.withReserve(func() error { return c.bury(ctx, e) })
 }
 
 func (c *Catalog) bury(ctx context.Context, e manifest.Round) error {

@@ -24,7 +24,7 @@ const holderName = "restart"
 // the packs may or may not be protected.
 func (c *Catalog) Hold(_ context.Context, m *manifest.Manifest, epoch uint64) error {
 	e, checkpoint := manifest.Round{Cluster: m.Cluster, Epoch: epoch}, m.Round()
-	if err := c.Claim(e, holderName, m.Packs); err != nil {
+	if err := c.withReserve(func() error { return c.Claim(e, holderName, m.Packs) }); err != nil {
 		return fmt.Errorf("hold checkpoint %s: %w", checkpoint, err)
 	}
 	// Look at the outcome only after the claim is durable. A sweep that misses the claim

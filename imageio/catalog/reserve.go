@@ -20,7 +20,7 @@ func (c *Catalog) reservePath() string { return filepath.Join(c.files.Path, rese
 
 // KeepReserve creates the reserve unless it exists. The reserve is a file without meaning.
 // It is removed when the file system is full, because deleting a checkpoint also needs some
-// room.
+// room. So do holds and damage records, which keep a prune from deleting the wrong data.
 func (c *Catalog) KeepReserve(context.Context) error {
 	if _, err := c.files.FS.Stat(c.reservePath()); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -41,9 +41,13 @@ func (c *Catalog) KeepReserve(context.Context) error {
 	return nil
 }
 
-// spendReserve removes the reserve and reports whether that made room.
-func (c *Catalog) spendReserve() bool {
-	return c.files.FS.Remove(c.reservePath()) == nil && c.files.FS.SyncDir(c.files.Path) == nil
+// withReserve calls write. If the file system is full, it removes the reserve and tries again.
+func (c *Catalog) withReserve(write func() error) error {
+	err := write()
+	if IsFull(err) && c.files.FS.Remove(c.reservePath()) == nil && c.files.FS.SyncDir(c.files.Path) == nil {
+		return write()
+	}
+	return err
 }
 
 // IsFull reports whether err says that the file system is full or the disk quota used up.

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/catalog"
+	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/prune"
 	. "fermata/imageio/repository"
@@ -108,5 +110,34 @@ func TestPrune_SweepsFirstWithoutAReserve(t *testing.T) {
 	report, err := planAndPrune(ctx, r, prune.Options{Retention: prune.Retention{Last: 1}})
 	if err != nil || report.Deleted != 4 {
 		t.Fatalf("prune without a reserve: %+v, %v; want 4 checkpoints deleted", report, err)
+	}
+}
+
+// TestHold_OnAFullFileSystem: a restart needs its hold most when somebody is about to prune.
+func TestHold_OnAFullFileSystem(t *testing.T) {
+	ctx := t.Context()
+	r, fill := fullDisk(t)
+	m, err := r.Manifest(ctx, "web", 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fill()
+	if err := r.Hold(ctx, m, 6); err != nil {
+		t.Fatal(err)
+	}
+	if report, err := planAndPrune(ctx, r, prune.Options{Retention: prune.Retention{Last: 1}}); err != nil || report.Deleted != 4 {
+		t.Fatalf("prune: %+v, %v; want 4 checkpoints deleted", report, err)
+	}
+	if err := r.CheckReadable(ctx, m); err != nil {
+		t.Errorf("read the checkpoint that is held: %v", err)
+	}
+}
+
+func TestRecordDamage_OnAFullFileSystem(t *testing.T) {
+	r, fill := fullDisk(t)
+	fill()
+	found := []catalog.Damage{{Object: "page", Reason: "wrong hash", Guests: []string{"a"}}}
+	if err := r.RecordDamage(t.Context(), manifest.Round{Cluster: "web", Epoch: 5}, found, true); err != nil {
+		t.Error(err)
 	}
 }
