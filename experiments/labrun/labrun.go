@@ -95,7 +95,7 @@ func (l *Lab) Start(ctx context.Context) error {
 				live++
 			}
 		}
-		return live == l.Nodes, nil
+		return live >= l.Nodes, nil
 	})
 }
 

@@ -113,7 +113,13 @@ func (r *rig) points() string { return filepath.Join(r.Dir, "points") }
 // arm replaces the failpoints of a node's agent by those in plan, which may be empty.
 func (r *rig) arm(node, plan string) {
 	r.Helper()
-	path := filepath.Join(r.points(), r.agentPID(node))
+	r.armProcess(r.agentPID(node), plan)
+}
+
+// armProcess is arm for any daemon of the lab.
+func (r *rig) armProcess(pid, plan string) {
+	r.Helper()
+	path := filepath.Join(r.points(), pid)
 	if err := os.WriteFile(path+".new", []byte(plan), 0o600); err != nil {
 		r.Fatal(err)
 	}

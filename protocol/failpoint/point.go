@@ -12,8 +12,8 @@
 //
 //	FERMATA_FAILPOINTS="nodeagent/after-stop=kill;coordinator/before-commit=delay(2s)@3"
 //
-// A file with the same text in an agent's state directory arms points for the next
-// start of the agent only.
+// A file with the same text in an agent's state directory, or beside a coordinator's
+// configuration file, arms points for the next start of that daemon only.
 //
 // A point has one of these actions:
 //
@@ -40,7 +40,7 @@ const Env = "FERMATA_FAILPOINTS"
 // its points in place of those armed before.
 const DirEnv = "FERMATA_FAILPOINTS_DIR"
 
-// FileName is the name of the file in an agent's state directory that cmd passes to ArmFile.
+// FileName is the name of the file that cmd passes to ArmFile when a daemon starts.
 const FileName = "failpoints"
 
 // Point names a place in the code, by its package and the event before or after it.

@@ -101,9 +101,8 @@ when the node has neither an agent nor a guest.`,
 			}
 			cfg.Repository.Workers = runtime.GOMAXPROCS(0)
 			runtime.GOMAXPROCS(cfg.Repository.Workers + faultProcessors)
-			err = errors.Join(failpoint.ArmAll(env.Getenv(failpoint.Env)), failpoint.ArmFile(filepath.Join(f.StateDir, failpoint.FileName)))
-			if err != nil {
-				return fault.Wrap(fault.Invalid, err, "")
+			if err := armFailpoints(env, f.StateDir); err != nil {
+				return err
 			}
 			a, err := nodeagent.New(cfg)
 			if err != nil {
@@ -122,4 +121,10 @@ when the node has neither an agent nor a guest.`,
 	cmd.Flags().Lookup(earlier).Hidden = true
 	log.add(cmd)
 	return cmd
+}
+
+// armFailpoints arms the failpoints that the environment or a file in dir names.
+func armFailpoints(env *app.Env, dir string) error {
+	err := errors.Join(failpoint.ArmAll(env.Getenv(failpoint.Env)), failpoint.ArmFile(filepath.Join(dir, failpoint.FileName)))
+	return fault.Wrap(fault.Invalid, err, "")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -16,7 +17,6 @@ import (
 	"fermata/coordinator/etcdembed"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
-	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 )
@@ -124,8 +124,8 @@ cannot take checkpoints or restart clusters.`,
 			if err := env.DropInherited(); err != nil {
 				return err
 			}
-			if err := failpoint.ArmAll(env.Getenv(failpoint.Env)); err != nil {
-				return fault.Wrap(fault.Invalid, err, "")
+			if err := armFailpoints(env, filepath.Dir(file)); err != nil {
+				return err
 			}
 			c, err := coordinator.New(cfg)
 			if err != nil {
