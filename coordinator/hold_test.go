@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"fermata/coordinator"
@@ -55,6 +56,33 @@ func TestRestart_HoldsItsCheckpoint(t *testing.T) {
 	}
 }
 
+func TestRestart_WarnsWithoutAHold(t *testing.T) {
+	l := newLab(t, "n1")
+	c := l.ready(0)
+	c.taken("web", 1)
+	l.readOnly(syscall.ENOSPC)
+	report, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
+	if w := report.GetWarnings(); err != nil || len(w) != 1 || !strings.Contains(w[0], "no hold") {
+		t.Errorf("rollback: %v, %v; want a warning about the hold", report, err)
+	}
+}
+
+func TestRestart_CreatesTheReserveAgain(t *testing.T) {
+	l := newLab(t, "n1")
+	c := l.ready(0)
+	c.taken("web", 1)
+	reserve := filepath.Join(l.repoDir(), "reserve")
+	if err := os.Remove(reserve); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(reserve); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestCoordinator_MakesNoRepository: a directory without a repository is most often a
 // missing mount. An empty repository in its place would look as if all checkpoints were
 // lost.
@@ -85,6 +113,7 @@ func TestCoordinator_RefusesAnotherInstallationsRepository(t *testing.T) {
 	}
 	err = runOn(t, dir, west)
 	wantFault(t, err, fault.Mismatch, "east", "fermata repo release --repository "+dir)
+	wantFault(t, runOn(t, dir, nil), fault.Mismatch, "east")
 	if _, err := r.Disown(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -96,6 +125,57 @@ func TestCoordinator_RefusesAnotherInstallationsRepository(t *testing.T) {
 	}
 	err = runOn(t, dir, east)
 	wantFault(t, err, fault.Mismatch, "repo release")
+}
+
+func TestCoordinator_OwnsItsRepositoryWithoutTLS(t *testing.T) {
+	l := newLab(t, "n1")
+	l.ready(0).stop()
+	wantFault(t, runOn(t, l.repoDir(), newIdentity(t)), fault.Mismatch, "plaintext on")
+}
+
+// TestCoordinator_ChecksTheOwnerAgain starts a coordinator that cannot read the owner record. It
+// must not touch a checkpoint until it knows that no other installation owns the repository.
+func TestCoordinator_ChecksTheOwnerAgain(t *testing.T) {
+	l := newLab(t, "n1")
+	ctx := t.Context()
+	c := l.ready(0)
+	id := c.taken("web", 1)[0].GetId()
+	c.stop()
+	path := filepath.Join(l.repoDir(), "owner")
+	if err := errors.Join(os.RemoveAll(path), os.Symlink(path, path)); err != nil {
+		t.Fatal(err)
+	}
+	c = l.ready(0)
+	rollback := &api.RestartRequest{Cluster: "web", Rollback: true}
+	wantRefusals := func(reason string) {
+		t.Helper()
+		errs := map[string]error{}
+		_, errs["checkpoint"] = c.checkpoint("web")
+		_, errs["rollback"] = c.restart(rollback)
+		_, errs["delete"] = c.DeleteCheckpoint(ctx, &api.DeleteCheckpointRequest{Id: id})
+		for command, err := range errs {
+			if err == nil || !strings.Contains(err.Error(), reason) {
+				t.Errorf("%s: %v, want an error with %q", command, err, reason)
+			}
+		}
+	}
+	wantRefusals("owner of repository")
+	if err := errors.Join(os.Remove(path), l.repo.Own(ctx, "east", "east")); err != nil {
+		t.Fatal(err)
+	}
+	wantRefusals("belongs to installation east")
+	if _, err := l.repo.Disown(ctx); err != nil {
+		t.Fatal(err)
+	}
+	heal := l.readOnly(syscall.EROFS)
+	if _, err := c.restart(rollback); err != nil {
+		t.Errorf("rollback from a read-only repository without an owner: %v", err)
+	}
+	heal()
+	c.mustCheckpoint("web")
+	if _, err := l.repo.Owner(ctx); err != nil {
+		t.Errorf("owner after a checkpoint: %v", err)
+	}
 }
 
 // newIdentity returns the identity of a coordinator in a new installation.

@@ -16,6 +16,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -42,6 +43,7 @@ type raising struct {
 	op          string             // ID in the store; empty: not begun
 	incarnation deploy.Incarnation // of the latest attempt
 	notEnded    []string           // nodes on which guests of an earlier incarnation may remain, each with the reason
+	warnings    []string           // for the report
 }
 
 // target says where the guests will run and what they are made from.
@@ -138,10 +140,8 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 	if err := r.record(ctx, tg); err != nil {
 		return brought{}, err
 	}
-	if tg.checkpoint != 0 {
-		if err := r.Archive.Hold(ctx, r.cluster, tg.checkpoint, r.incarnation.Epoch); err != nil {
-			return brought{}, err
-		}
+	if err := r.hold(ctx, tg); err != nil {
+		return brought{}, err
 	}
 	if r.replaces() {
 		ctx = r.Term.Context()
@@ -291,6 +291,15 @@ func (r *raising) left(node, reason string) {
 	r.p(&api.Event{Step: deploy.StepDestroy, Node: node, Text: "guests of the earlier incarnation may remain: " + reason})
 }
 
+// warn reports a problem that does not stop the operation. The operator sees it at once, and
+// again in the report.
+func (r *raising) warn(step, problem string, cause error) {
+	warning := fmt.Sprintf("%s (%s)", problem, text.OneLine(cause))
+	r.warnings = append(r.warnings, warning)
+	r.Logger.Warn("operation continues despite a problem", "cluster", r.cluster, "problem", problem, "error", cause)
+	r.p(&api.Event{Step: step, Text: warning})
+}
+
 // clear ends the guests that an earlier incarnation of the cluster may have left, on every
 // node that answers. It must succeed on the nodes that will run new guests. On other nodes
 // a failure is only noted, because agents refuse frames from an older incarnation.
@@ -318,6 +327,20 @@ func (r *raising) clear(ctx context.Context, tg target) error {
 		}
 	}
 	return err
+}
+
+// hold protects the target's checkpoint, if it has one, from pruning. A repository that cannot
+// record the hold must not keep a cluster down, so hold fails only if the checkpoint is gone.
+func (r *raising) hold(ctx context.Context, tg target) error {
+	if tg.checkpoint == 0 {
+		return nil
+	}
+	err := r.Archive.Hold(ctx, r.cluster, tg.checkpoint, r.incarnation.Epoch)
+	if err == nil || errors.Is(err, repository.ErrNotFound) {
+		return err
+	}
+	r.warn(string(r.kind), "the restart has no hold on its checkpoint; do not prune the repository while it runs", err)
+	return nil
 }
 
 // letGo releases the checkpoint that the latest attempt has read.
