@@ -1,7 +1,6 @@
 package nodeagent
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -51,26 +50,13 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 		req.Members = append(req.Members, round.NodeID(n))
 	}
 	req.Call = round.CallPrepare
-	mode, modeErr := in.Mode.Domain()
-	cut, cutErr := in.Cut.Domain()
-	if err := cmp.Or(modeErr, cutErr); err != nil {
+	if req.Options, err = in.RoundOptions(); err != nil {
 		return nil, err
-	}
-	req.Options = round.Options{
-		PauseBudget:     atMostAnHour(in.PauseBudgetMs),
-		Cut:             cut,
-		SkewBudget:      atMostAnHour(in.SkewBudgetMs),
-		DiscardChannels: in.DiscardChannels,
-		Mode:            mode, Full: in.Full, Audit: in.Audit,
 	}
 	if _, err := r.Call(ctx, req); err != nil {
 		return nil, err
 	}
 	return &api.PrepareRoundReply{}, nil
-}
-
-func atMostAnHour(ms uint64) time.Duration {
-	return time.Duration(min(ms, uint64(time.Hour.Milliseconds()))) * time.Millisecond
 }
 
 // CutRound returns when the node's guests are running again after the cut.

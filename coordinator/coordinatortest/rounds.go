@@ -40,12 +40,11 @@ func (a *Agent) Frames(name, guest string, n uint64) {
 
 // PrepareRound implements api.NodeServer.
 func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
-	req := round.Request{Call: round.CallPrepare, Options: round.Options{
-		PauseBudget:     time.Duration(in.GetPauseBudgetMs()) * time.Millisecond,
-		SkewBudget:      time.Duration(in.GetSkewBudgetMs()) * time.Millisecond,
-		DiscardChannels: in.GetDiscardChannels(),
-		Cut:             round.Cut(in.GetCut()), Mode: round.Mode(in.GetMode()), Full: in.GetFull(), Audit: in.GetAudit(),
-	}}
+	options, err := in.RoundOptions()
+	if err != nil {
+		return nil, err
+	}
+	req := round.Request{Call: round.CallPrepare, Options: options}
 	for _, node := range in.GetNodes() {
 		req.Members = append(req.Members, round.NodeID(node))
 	}
