@@ -16,6 +16,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/protocol/api"
 	"fermata/protocol/outside"
+	"fermata/protocol/round"
 )
 
 // Limits of a specification. They bound the memory that a file can take up in the
@@ -46,7 +47,7 @@ const (
 	minMTU = 576  // RFC 791: every IPv4 host accepts this size
 	maxMTU = 9216 // the usual jumbo frame
 
-	minPauseBudget = 10 * time.Millisecond
+	minPauseBudget = round.MinPauseBudget
 	maxPauseBudget = time.Hour
 	maxSkewBudget  = time.Hour
 )

@@ -15,6 +15,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/protocol/outside"
+	"fermata/protocol/round"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -325,5 +326,14 @@ func TestNotices_NameTheNewKey(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, spec.Notices("f", data)); diff != "" {
 		t.Error(diff)
+	}
+}
+
+func TestDecode_RefusesABudgetThatAgentsRefuse(t *testing.T) {
+	for budget, valid := range map[time.Duration]bool{round.MinPauseBudget: true, round.MinPauseBudget - time.Millisecond: false} {
+		file := "name: c\nguests:\n  - {name: g, node: n1, adopt: /run/g.qmp}\npolicies:\n  pause_budget: " + budget.String()
+		if _, err := spec.Decode("f", []byte(file)); (err == nil) != valid {
+			t.Errorf("pause budget of %s: error %v", budget, err)
+		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 const (
 	// roundTick is the interval of the state machine's clock. Pause budgets are rounded down to a
 	// multiple of it.
-	roundTick = 50 * time.Millisecond
+	roundTick = round.MinPauseBudget
 
 	// leaveBudget bounds how long End waits until a round has resumed its guests.
 	leaveBudget = 15 * time.Second

@@ -26,6 +26,10 @@ type MemberConfig struct {
 }
 
 const (
+	// MinPauseBudget is the shortest pause budget that a specification may set. A member refuses a
+	// budget below its tick, so its tick must not be longer.
+	MinPauseBudget = 50 * time.Millisecond
+
 	// SilenceBudget is how long a member waits for the next call of its coordinator. The
 	// prepare and cut budgets of the coordinator must be smaller, because it calls no other
 	// member while it waits for a slow one.
