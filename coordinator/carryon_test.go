@@ -42,7 +42,7 @@ func TestCarryOn(t *testing.T) {
 			{"after all nodes have released guests", coordinatortest.Release, parkAfter, false},
 		} {
 			t.Run(op+" "+tc.name, func(t *testing.T) {
-				l := newLab(t, "n1", "n2")
+				l := newRig(t, "n1", "n2")
 				first := l.ready(0)
 				first.taken("web", 1)
 				l.touch("web", "a", 9) // a change that a restart undoes
@@ -101,7 +101,7 @@ func TestCarryOn(t *testing.T) {
 // The leader is lost after the clocks were set and before any gate opened. All guests run,
 // but no frame may reach them until the successor has released them.
 func TestCarryOn_BetweenClocksAndRelease(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	first := l.ready(0)
 	first.clocked("web")
 	second := l.standby(1)
@@ -128,7 +128,7 @@ func TestCarryOn_BetweenClocksAndRelease(t *testing.T) {
 }
 
 // settled waits until the store contains no operation.
-func (l *lab) settled() {
+func (l *rig) settled() {
 	l.t.Helper()
 	l.await("the end of all operations", func() bool {
 		ops, err := l.store.Operations(l.t.Context())
@@ -139,7 +139,7 @@ func (l *lab) settled() {
 // If a successor cannot complete a restart, the cluster's state must give the reason, and
 // the next command must work.
 func TestCarryOn_Fails(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	first := l.ready(0)
 	all := first.taken("web", 1)
 	second := l.standby(1)
@@ -163,7 +163,7 @@ func TestCarryOn_Fails(t *testing.T) {
 
 // All guests run, but the answer of one node is lost. The restart has succeeded.
 func TestRestart_LostAnswerOfTheRelease(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	c := l.ready(0)
 	c.taken("web", 1)
@@ -180,7 +180,7 @@ func TestRestart_LostAnswerOfTheRelease(t *testing.T) {
 // If a node is lost after the old guests were ended and before the new ones start, the
 // other nodes must take over its guests.
 func TestRestart_NodeLostInTheMiddle(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	c := l.ready(0)
 	c.taken("web", 1)
@@ -203,7 +203,7 @@ func TestRestart_NodeLostInTheMiddle(t *testing.T) {
 
 // Once a rollback has begun to end guests, it must continue without its caller.
 func TestRestart_CallerGoesAwayAfterTheGuestsWereEnded(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.taken("web", 1)
 	arrived, goOn := make(chan struct{}), make(chan struct{})
@@ -229,7 +229,7 @@ func TestRestart_CallerGoesAwayAfterTheGuestsWereEnded(t *testing.T) {
 // A leader is lost before it has ended the first guest of a rollback, and its successor
 // finds that the rollback is impossible. The old guests must keep running.
 func TestCarryOn_FailsBeforeAnythingWasEnded(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.leaseTTL = 3 * time.Second // long enough for a busy machine
 	first := l.ready(0)
 	taken := first.taken("web", 1)[0]

@@ -15,21 +15,21 @@ import (
 func TestRestart_ChecksBeforeItEndsGuests(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		spoil func(*lab, *api.Checkpoint)
+		spoil func(*rig, *api.Checkpoint)
 		class fault.Class
 		text  string
 	}{
-		{"no epoch is left", func(l *lab, _ *api.Checkpoint) { l.useLastEpoch("web") }, fault.Invalid, "choose an epoch"},
-		{"a node has another machine", func(l *lab, _ *api.Checkpoint) {
+		{"no epoch is left", func(l *rig, _ *api.Checkpoint) { l.useLastEpoch("web") }, fault.Invalid, "choose an epoch"},
+		{"a node has another machine", func(l *rig, _ *api.Checkpoint) {
 			for range 2 {
 				l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Mismatch, "saved by 10.0, here the older 7.2"))
 			}
 		}, fault.Mismatch, "check-guests on node n2"},
-		{"a pack is gone", func(l *lab, c *api.Checkpoint) { l.removePacks(c) }, fault.Corrupt, "web@"},
-		{"bytes are damaged", func(l *lab, c *api.Checkpoint) { l.damagePacks(c) }, fault.Corrupt, "web@"},
+		{"a pack is gone", func(l *rig, c *api.Checkpoint) { l.removePacks(c) }, fault.Corrupt, "web@"},
+		{"bytes are damaged", func(l *rig, c *api.Checkpoint) { l.damagePacks(c) }, fault.Corrupt, "web@"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			c := l.ready(0)
 			taken := c.taken("web", 1)[0]
 			l.touch("web", "a", 7)
@@ -53,7 +53,7 @@ func TestRestart_ChecksBeforeItEndsGuests(t *testing.T) {
 }
 
 // useLastEpoch adds an outcome record for an epoch larger than any allowed one.
-func (l *lab) useLastEpoch(cluster string) {
+func (l *rig) useLastEpoch(cluster string) {
 	l.t.Helper()
 	dir := filepath.Join(l.repoDir(), "clusters", cluster)
 	names, err := os.ReadDir(dir)
@@ -71,7 +71,7 @@ func (l *lab) useLastEpoch(cluster string) {
 
 // A start that a node would refuse must leave no trace.
 func TestStart_ChecksFirst(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Invalid, "no kernel"))

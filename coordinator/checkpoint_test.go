@@ -26,7 +26,7 @@ import (
 )
 
 func TestCheckpoint_ReportsAndIsListedTheSame(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b", "c")
 	l.agents["n1"].Frames("web", l.agents["n1"].Guests("web")[0], 3)
@@ -95,7 +95,7 @@ func TestCheckpoint_FailureAborts(t *testing.T) {
 		{"persist done, then silence", coordinatortest.Persist, coordinatortest.HangAfter(), fault.Deadline, []string{"n2", "persist", "no progress"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			l.timeouts = quick()
 			c := l.ready(0)
 			c.create("web", "a", "b")
@@ -128,7 +128,7 @@ func TestCheckpoint_FailureAborts(t *testing.T) {
 // specification allows, the checkpoint must fail, unless all guests were paused at the same
 // time.
 func TestCheckpoint_PointsTooFarApart(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	if _, err := c.startCluster("web"); err != nil {
@@ -151,27 +151,27 @@ func TestCheckpoint_PointsTooFarApart(t *testing.T) {
 
 // mustStartWithPause creates the cluster again with this pause budget, and starts it.
 func (c *client) mustStartWithPause(name, budget string) {
-	c.lab.t.Helper()
-	ctx := c.lab.t.Context()
+	c.rig.t.Helper()
+	ctx := c.rig.t.Context()
 	got, err := c.GetCluster(ctx, &api.GetClusterRequest{Name: name})
 	if err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	if _, err := c.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name}); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	yaml := bytes.Replace(got.GetSpecYaml(), []byte("pause_budget: 10s"), []byte("pause_budget: "+budget), 1)
 	if _, err := c.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: yaml}); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	if _, err := c.startCluster(name); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 }
 
 // awaitOutcome waits until the repository holds this outcome of an epoch. An abort is
 // recorded after the round has ended.
-func (l *lab) awaitOutcome(cluster string, epoch uint64, want repository.Outcome) {
+func (l *rig) awaitOutcome(cluster string, epoch uint64, want repository.Outcome) {
 	l.t.Helper()
 	l.await(fmt.Sprintf("%s@%d to be %s", cluster, epoch, want), func() bool {
 		got, err := l.repo.Outcome(l.t.Context(), cluster, epoch)
@@ -180,7 +180,7 @@ func (l *lab) awaitOutcome(cluster string, epoch uint64, want repository.Outcome
 }
 
 // lastEpoch returns the cluster's last epoch in the store.
-func (l *lab) lastEpoch(name string) uint64 {
+func (l *rig) lastEpoch(name string) uint64 {
 	l.t.Helper()
 	c, err := l.store.Cluster(l.t.Context(), name)
 	if err != nil {
@@ -190,7 +190,7 @@ func (l *lab) lastEpoch(name string) uint64 {
 }
 
 func TestCheckpoint_LostAnswersDoNotMatter(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
 	for _, call := range []coordinatortest.Call{coordinatortest.Prepare, coordinatortest.Cut, coordinatortest.Persist, coordinatortest.Finish} {
@@ -206,7 +206,7 @@ func TestCheckpoint_LostAnswersDoNotMatter(t *testing.T) {
 }
 
 func TestCheckpoint_FinishThatHangsChangesNothing(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	c := l.ready(0)
 	c.running("web", "a", "b")
@@ -221,7 +221,7 @@ func TestCheckpoint_FinishThatHangsChangesNothing(t *testing.T) {
 // TestCheckpoint_CancelledByCall cancels a checkpoint with CancelCheckpoint. The caller
 // that takes it must get the reason.
 func TestCheckpoint_CancelledByCall(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	cancel := func() error {
@@ -243,7 +243,7 @@ func TestCheckpoint_CancelledByCall(t *testing.T) {
 func TestCheckpoint_CancelAborts(t *testing.T) {
 	for _, call := range []coordinatortest.Call{coordinatortest.Prepare, coordinatortest.Cut, coordinatortest.Persist} {
 		t.Run(string(call), func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			c := l.ready(0)
 			c.running("web", "a", "b")
 			arrived, never := make(chan struct{}), make(chan struct{})
@@ -281,7 +281,7 @@ func TestCheckpoint_CancelAborts(t *testing.T) {
 func TestCheckpoint_CoordinatorReplacedInMidRound(t *testing.T) {
 	for _, call := range []coordinatortest.Call{coordinatortest.Prepare, coordinatortest.Cut, coordinatortest.Persist, coordinatortest.Finish} {
 		t.Run(string(call), func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			first := l.ready(0)
 			first.running("web", "a", "b")
 			second := l.standby(1)
@@ -327,7 +327,7 @@ func TestCheckpoint_CoordinatorReplacedInMidRound(t *testing.T) {
 
 // A deposed leader that has not noticed it must not change anything.
 func TestCheckpoint_StaleFenceIsRefused(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	release := make(chan struct{})
@@ -355,7 +355,7 @@ func TestCheckpoint_StaleFenceIsRefused(t *testing.T) {
 }
 
 func TestCheckpoint_FollowerNamesTheLeader(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	l.ready(0)
 	follower := l.start(1)
 	_, err := follower.checkpoint("web")
@@ -370,7 +370,7 @@ func TestCheckpoint_FollowerNamesTheLeader(t *testing.T) {
 }
 
 func TestCheckpoint_ShutdownAbortsTheRound(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	ended := l.park("n1", coordinatortest.Persist, nil, func() error {
@@ -390,7 +390,7 @@ func TestCheckpoint_ShutdownAbortsTheRound(t *testing.T) {
 }
 
 func TestCheckpoint_Refused(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	_, err := c.checkpoint("nobody")
 	wantFault(t, err, fault.NotFound, "nobody")
@@ -412,7 +412,7 @@ func TestCheckpoint_Refused(t *testing.T) {
 }
 
 func TestDelete_RefusedDuringARound(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	c.running("db", "a")
@@ -455,7 +455,7 @@ func TestCheckpoint_RepositoryFailsAtTheCommit(t *testing.T) {
 		{"committed, answer lost", []coordinatortest.LinkFault{doneButLost}, true, fault.None},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			c := l.ready(0)
 			c.running("web", "a", "b")
 			for _, f := range tc.faults {
@@ -484,7 +484,7 @@ func TestCheckpoint_RepositoryFailsAtTheCommit(t *testing.T) {
 // If the store is lost, so are its records of rounds in flight. The next deletion must free
 // the packs of these rounds and give their epochs an outcome.
 func TestDelete_FreesPacksOfAbandonedRounds(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	first := c.mustCheckpoint("web")
@@ -523,7 +523,7 @@ func TestDelete_FreesPacksOfAbandonedRounds(t *testing.T) {
 // TestDelete_LeavesACopyAlone: a copy into the repository is a round that no coordinator
 // drives. A concurrent deletion must not treat it as abandoned.
 func TestDelete_LeavesACopyAlone(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	taken := c.mustCheckpoint("web")
@@ -574,7 +574,7 @@ func TestDelete_LeavesACopyAlone(t *testing.T) {
 // A request that is repeated because its answer was lost must return its checkpoint: from the
 // same leader, while the first request is in progress, and from the next leader.
 func TestCheckpoint_RepeatedRequestTakesNoSecondOne(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	first := l.ready(0)
 	first.running("web", "a", "b")
 	take := func(c *client, request string) (*api.Checkpoint, error) {
@@ -621,7 +621,7 @@ func TestCheckpoint_RepeatedRequestTakesNoSecondOne(t *testing.T) {
 // If the leader is lost during a request, the repeated request must wait until the next
 // leader has ended the round. It must not be refused because of that round.
 func TestCheckpoint_RepeatedRequestWaitsForTheRecovery(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	first := l.ready(0)
 	first.running("web", "a", "b")
 	second := l.standby(1)

@@ -15,7 +15,7 @@ const ended = "it powered itself off at 2026-12-01T12:03:51Z"
 // TestEndedGuests_AreShownAndNamed: the state shown for a cluster whose guests end must be
 // correct, and a refused command must say which commands are possible.
 func TestEndedGuests_AreShownAndNamed(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.leaseTTL = 3 * time.Second // so that agents register every second
 	c := l.ready(0)
 	all := c.taken("web", 1)
@@ -56,7 +56,7 @@ func TestEndedGuests_AreShownAndNamed(t *testing.T) {
 // A start must mention that it does not use the existing checkpoints, and name the newest
 // intact one.
 func TestStart_MentionsCheckpoints(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 3)
 	l.damagePacks(all[2])
@@ -88,7 +88,7 @@ func TestStart_MentionsCheckpoints(t *testing.T) {
 // must not replace it, and a refused start must not advise a rollback.
 func TestStalledGuest_DegradesItsCluster(t *testing.T) {
 	const why = "disk root: no space left"
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.taken("web", 1)
 	for _, a := range l.agents {

@@ -13,7 +13,7 @@ import (
 )
 
 // wantKept prunes all but the newest intact checkpoint, and fails the test if that deletes c.
-func (l *lab) wantKept(c *api.Checkpoint) {
+func (l *rig) wantKept(c *api.Checkpoint) {
 	l.t.Helper()
 	plan, err := prune.NewPlan(l.t.Context(), l.repo, prune.Options{Retention: prune.Retention{Last: 1}})
 	if err != nil {
@@ -35,7 +35,7 @@ func TestRestart_RecordsDamage(t *testing.T) {
 		"rollback": {rollback: true}, "rollback from": {rollback: true, from: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			c := l.ready(0)
 			all := c.taken("web", 2)
 			l.damagePacks(all[1])
@@ -56,7 +56,7 @@ func TestRestart_RecordsDamage(t *testing.T) {
 }
 
 func TestRestart_OneBadReadIsNoDamage(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	req := &api.RestartRequest{Cluster: "web", From: c.taken("web", 1)[0].GetId(), Rollback: true}
 	l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Corrupt, "wrong hash"))
@@ -68,7 +68,7 @@ func TestRestart_OneBadReadIsNoDamage(t *testing.T) {
 }
 
 func TestRestart_WarnsOfUnrecordedDamage(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	damaged := c.taken("web", 2)[1]
 	l.damagePacks(damaged)

@@ -19,7 +19,7 @@ import (
 )
 
 // startEtcd runs coordinator 0 with its own embedded etcd in dir.
-func (l *lab) startEtcd(dir string) *client {
+func (l *rig) startEtcd(dir string) *client {
 	l.t.Helper()
 	c, err := coordinator.New(coordinator.Config{
 		Listen: []string{l.address(0), "127.0.0.1:0"}, Plaintext: true,
@@ -38,7 +38,7 @@ func (l *lab) startEtcd(dir string) *client {
 		l.t.Errorf("address %s has no port", tcp)
 	}
 	cl := dial(l.t, l.address(0))
-	cl.lab, cl.stop = l, stop
+	cl.rig, cl.stop = l, stop
 	cl.awaitNodes()
 	return cl
 }
@@ -46,7 +46,7 @@ func (l *lab) startEtcd(dir string) *client {
 // A cluster must survive the loss of its coordinator, and its checkpoints must survive the
 // loss of etcd.
 func TestEtcd_CoordinatorAndStateComeAndGo(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.startEtcd("etcd-a")
 	all := c.taken("web", 2)
 	c.stop()
@@ -71,7 +71,7 @@ func TestEtcd_CoordinatorAndStateComeAndGo(t *testing.T) {
 // A restored etcd does not remember the fences that it issued after the snapshot. The nodes
 // must still obey its coordinator, and refuse that of the old etcd.
 func TestEtcd_RestoredFromASnapshot(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.startEtcd("etcd-a")
 	c.taken("web", 2)
 	c.stop()
@@ -111,7 +111,7 @@ func TestEtcd_RestoredFromASnapshot(t *testing.T) {
 
 // The role and name in a certificate decide which calls it allows.
 func TestIdentity_RolesAndNames(t *testing.T) {
-	l := newLab(t)
+	l := newRig(t)
 	certs := filepath.Join(l.dir, "certs")
 	if err := identity.CreateCA(certs, 0); err != nil {
 		t.Fatal(err)
@@ -148,7 +148,7 @@ func TestIdentity_RolesAndNames(t *testing.T) {
 	}
 	run(t, "agent", a.Run)
 	operator := dialAs(t, l.address(0), issue(identity.RoleOperator, "alice"))
-	operator.lab = l
+	operator.rig = l
 	l.await("the node is registered", func() bool { return operator.alive() == 1 })
 	operator.running("web", "a")
 	operator.mustCheckpoint("web")

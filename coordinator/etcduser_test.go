@@ -35,7 +35,7 @@ func (w *written) String() string {
 }
 
 // withEtcd makes coordinator 0 over a real etcd.
-func (l *lab) withEtcd(log *written, etcd coordinator.Etcd) *coordinator.Coordinator {
+func (l *rig) withEtcd(log *written, etcd coordinator.Etcd) *coordinator.Coordinator {
 	l.t.Helper()
 	etcd.LeaderTTL = 2 * time.Second
 	c, err := coordinator.New(coordinator.Config{
@@ -67,7 +67,7 @@ func protect(t *testing.T, client *clientv3.Client) {
 }
 
 func TestEtcd_UserAndPassword(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	p := etcdtest.StartProcess(t)
 	admin := etcdtest.Dial(t, p.Endpoint)
 	if _, err := admin.RoleAdd(t.Context(), "root"); err != nil {
@@ -88,7 +88,7 @@ func TestEtcd_UserAndPassword(t *testing.T) {
 	stop := run(t, "coordinator", c.Run)
 	l.await("coordinator listens", func() bool { return len(c.Addresses()) == 1 })
 	cl := dial(t, l.address(0))
-	cl.lab = l
+	cl.rig = l
 	cl.awaitNodes()
 	cl.running("web", "a")
 	cl.mustCheckpoint("web")
@@ -107,7 +107,7 @@ func TestEtcd_UserAndPassword(t *testing.T) {
 func TestEtcd_AwayAtStart(t *testing.T) {
 	for _, user := range []string{"", "fermata"} {
 		t.Run("user="+user, func(t *testing.T) {
-			l := newLab(t)
+			l := newRig(t)
 			p := etcdtest.StartProcess(t)
 			p.Kill(t)
 			var log written

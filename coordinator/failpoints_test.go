@@ -26,7 +26,7 @@ var failpointCommands = map[string]func(*client) error{
 	},
 	"checkpoint": func(c *client) error { _, err := c.checkpoint("web"); return err },
 	"aborted checkpoint": func(c *client) error {
-		c.lab.agents["n2"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "full"))
+		c.rig.agents["n2"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "full"))
 		_, err := c.checkpoint("web")
 		return err
 	},
@@ -62,7 +62,7 @@ func TestFailpoints_LeaderIsLost(t *testing.T) {
 		}
 		for _, command := range commandsAt(p) {
 			t.Run(strings.TrimPrefix(string(p), "coordinator/")+"/"+command, func(t *testing.T) {
-				l := newLoneLab(t, "n1", "n2")
+				l := newLoneRig(t, "n1", "n2")
 				first := l.ready(0)
 				first.running("web", "a", "b")
 				before := first.mustCheckpoint("web")
@@ -113,7 +113,7 @@ func TestFailpoints_LeaderIsLost(t *testing.T) {
 
 // TestFailpoints_Election loses a leader that has not recovered anything yet.
 func TestFailpoints_Election(t *testing.T) {
-	l := newLoneLab(t, "n1")
+	l := newLoneRig(t, "n1")
 	first := l.ready(0)
 	first.running("web", "a")
 	p := failpoint.CoordinatorAfterElection
@@ -145,7 +145,7 @@ func TestFailpoints_ErrorInARound(t *testing.T) {
 				continue
 			}
 			t.Run(strings.TrimPrefix(string(p), "coordinator/"), func(t *testing.T) {
-				l := newLoneLab(t, "n1", "n2")
+				l := newLoneRig(t, "n1", "n2")
 				c := l.ready(0)
 				c.running("web", "a", "b")
 				disarm, err := failpoint.Arm(p, "error@1")

@@ -15,14 +15,14 @@ import (
 	"fermata/protocol/failpoint"
 )
 
-// labFaults are the faults that occur while a command is held at a failpoint. Each returns
+// rigFaults are the faults that occur while a command is held at a failpoint. Each returns
 // a function that ends the fault.
-var labFaults = map[string]func(l *lab, restartAgent func()) (heal func()){
-	"agent restarts": func(_ *lab, restartAgent func()) func() {
+var rigFaults = map[string]func(l *rig, restartAgent func()) (heal func()){
+	"agent restarts": func(_ *rig, restartAgent func()) func() {
 		restartAgent()
 		return func() {}
 	},
-	"agent hangs": func(l *lab, _ func()) func() {
+	"agent hangs": func(l *rig, _ func()) func() {
 		for _, call := range []coordinatortest.Call{coordinatortest.Destroy, coordinatortest.Create, coordinatortest.Release} {
 			l.agents["n2"].Inject(call, func(ctx context.Context, work func() error) error {
 				select {
@@ -35,7 +35,7 @@ var labFaults = map[string]func(l *lab, restartAgent func()) (heal func()){
 		}
 		return l.agents["n2"].Heal
 	},
-	"repository hangs": func(l *lab, _ func()) func() {
+	"repository hangs": func(l *rig, _ func()) func() {
 		_, heal := l.hang()
 		timer := time.AfterFunc(quick().Create+500*time.Millisecond, heal) // longer than the timeout of a node
 		return func() {
@@ -43,8 +43,8 @@ var labFaults = map[string]func(l *lab, restartAgent func()) (heal func()){
 			heal()
 		}
 	},
-	"repository read-only": func(l *lab, _ func()) func() { return l.readOnly(syscall.EROFS) },
-	"repository full":      func(l *lab, _ func()) func() { return l.readOnly(syscall.ENOSPC) },
+	"repository read-only": func(l *rig, _ func()) func() { return l.readOnly(syscall.EROFS) },
+	"repository full":      func(l *rig, _ func()) func() { return l.readOnly(syscall.ENOSPC) },
 }
 
 // TestFailpoints_FaultsInACommand injects each fault while a command is held at one of its
@@ -57,7 +57,7 @@ func TestFailpoints_FaultsInACommand(t *testing.T) {
 			if p == failpoint.CoordinatorAfterCheck && command != "rollback" {
 				continue // like after-record: no guest is running that could be lost
 			}
-			for name, begin := range labFaults {
+			for name, begin := range rigFaults {
 				t.Run(fmt.Sprintf("%s/%s/%s", command, strings.TrimPrefix(string(p), "coordinator/"), name), func(t *testing.T) {
 					testFault(t, p, command, begin)
 				})
@@ -66,8 +66,8 @@ func TestFailpoints_FaultsInACommand(t *testing.T) {
 	}
 }
 
-func testFault(t *testing.T, p failpoint.Point, command string, begin func(*lab, func()) func()) {
-	l := newLoneLab(t, "n1")
+func testFault(t *testing.T, p failpoint.Point, command string, begin func(*rig, func()) func()) {
+	l := newLoneRig(t, "n1")
 	l.timeouts = quick()
 	a, err := coordinatortest.New(t.Context(), coordinatortest.Config{
 		Name: "n2", Repository: l.repoConfig(), MemoryBytes: 64 * mib,

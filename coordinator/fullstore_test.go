@@ -52,7 +52,7 @@ func (s *fullStore) BeginOperation(ctx context.Context, f store.Fence, op store.
 // TestRestart_ReplacesTheSpecificationOrNothing: a restart that brings back an earlier
 // specification must not lose the cluster if the store refuses to write it.
 func TestRestart_ReplacesTheSpecificationOrNothing(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	s := &fullStore{Store: l.store}
 	l.state = s
 	c := l.ready(0)
@@ -86,7 +86,7 @@ func TestRestart_ReplacesTheSpecificationOrNothing(t *testing.T) {
 // and cannot record the next attempt, from a checkpoint with another specification. No hold
 // may be left in the repository.
 func TestRestart_LetsGoOfItsCheckpointWhenTheStoreIsFull(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	s := &fullStore{Store: l.store}
 	l.state = s
 	c := l.ready(0)

@@ -23,7 +23,7 @@ import (
 // while nodes are about to read it. The restart must succeed, and afterwards the space must
 // be free.
 func TestRestart_HoldsItsCheckpoint(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 2)
 	l.touch("web", "a", 9)
@@ -57,7 +57,7 @@ func TestRestart_HoldsItsCheckpoint(t *testing.T) {
 }
 
 func TestRestart_WarnsWithoutAHold(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.taken("web", 1)
 	l.readOnly(syscall.ENOSPC)
@@ -68,7 +68,7 @@ func TestRestart_WarnsWithoutAHold(t *testing.T) {
 }
 
 func TestRestart_CreatesTheReserveAgain(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.taken("web", 1)
 	reserve := filepath.Join(l.repoDir(), "reserve")
@@ -128,7 +128,7 @@ func TestCoordinator_RefusesAnotherInstallationsRepository(t *testing.T) {
 }
 
 func TestCoordinator_OwnsItsRepositoryWithoutTLS(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	l.ready(0).stop()
 	wantFault(t, runOn(t, l.repoDir(), newIdentity(t)), fault.Mismatch, "plaintext on")
 }
@@ -136,7 +136,7 @@ func TestCoordinator_OwnsItsRepositoryWithoutTLS(t *testing.T) {
 // TestCoordinator_ChecksTheOwnerAgain starts a coordinator that cannot read the owner record. It
 // must not touch a checkpoint until it knows that no other installation owns the repository.
 func TestCoordinator_ChecksTheOwnerAgain(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	ctx := t.Context()
 	c := l.ready(0)
 	id := c.taken("web", 1)[0].GetId()

@@ -14,10 +14,10 @@ import (
 	"fermata/protocol/fault"
 )
 
-// newTimedLab is newLab with a clock that the test advances. It affects nothing but the schedule
+// newTimedRig is newRig with a clock that the test advances. It affects nothing but the schedule
 // of checkpoints.
-func newTimedLab(t *testing.T, nodes ...string) (*lab, *clockwork.FakeClock) {
-	l := newLab(t, nodes...)
+func newTimedRig(t *testing.T, nodes ...string) (*rig, *clockwork.FakeClock) {
+	l := newRig(t, nodes...)
 	clock := clockwork.NewFakeClock()
 	l.clock = clock
 	return l, clock
@@ -25,21 +25,21 @@ func newTimedLab(t *testing.T, nodes ...string) (*lab, *clockwork.FakeClock) {
 
 // scheduled creates and starts a cluster with a schedule in YAML.
 func (c *client) scheduled(name, schedule string, guests ...string) {
-	c.lab.t.Helper()
+	c.rig.t.Helper()
 	text := append(specOf(name, guests...), "policies:\n  checkpoint: "+schedule+"\n"...)
-	if _, err := c.CreateCluster(c.lab.t.Context(), &api.CreateClusterRequest{SpecYaml: text}); err != nil {
-		c.lab.t.Fatal(err)
+	if _, err := c.CreateCluster(c.rig.t.Context(), &api.CreateClusterRequest{SpecYaml: text}); err != nil {
+		c.rig.t.Fatal(err)
 	}
 	if _, err := c.startCluster(name); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 }
 
 func (c *client) schedule(name string) *api.ScheduleStatus {
-	c.lab.t.Helper()
-	got, err := c.GetCluster(c.lab.t.Context(), &api.GetClusterRequest{Name: name})
+	c.rig.t.Helper()
+	got, err := c.GetCluster(c.rig.t.Context(), &api.GetClusterRequest{Name: name})
 	if err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	return got.GetSchedule()
 }
@@ -47,16 +47,16 @@ func (c *client) schedule(name string) *api.ScheduleStatus {
 // awaitLast waits until the newest checkpoint of a cluster is one that began at this time or
 // later.
 func (c *client) awaitLast(name string, begun time.Time) {
-	c.lab.t.Helper()
-	c.lab.await("a checkpoint begins at "+begun.String(), func() bool { return c.schedule(name).GetLastUnixNs() >= begun.UnixNano() })
+	c.rig.t.Helper()
+	c.rig.await("a checkpoint begins at "+begun.String(), func() bool { return c.schedule(name).GetLastUnixNs() >= begun.UnixNano() })
 }
 
 // awaitNext lets the time pass until a condition holds that depends on the next checkpoint. When a
 // leader first sees that a cluster runs, it takes the next checkpoint within a minute, unless that
 // is not due yet. The test cannot know when the leader looks.
 func (c *client) awaitNext(clock *clockwork.FakeClock, what string, cond func(*api.ScheduleStatus) bool) {
-	c.lab.t.Helper()
-	c.lab.await(what, func() bool {
+	c.rig.t.Helper()
+	c.rig.await(what, func() bool {
 		if cond(c.schedule("web")) {
 			return true
 		}
@@ -72,7 +72,7 @@ func isTaken(s *api.ScheduleStatus) bool { return s.GetLastUnixNs() != 0 }
 const interval = 10 * time.Minute
 
 func TestKeeper_TakesCheckpointsAndDeletesOldOnes(t *testing.T) {
-	l, clock := newTimedLab(t, "n1", "n2")
+	l, clock := newTimedRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.scheduled("web", "{every: 10m, keep: {last: 2}}", "a", "b")
 	c.awaitNext(clock, "the first checkpoint", isTaken)
@@ -93,7 +93,7 @@ func TestKeeper_TakesCheckpointsAndDeletesOldOnes(t *testing.T) {
 // TestKeeper_SparesTheWorkBeforeAStart: if somebody starts a cluster afresh instead of restarting
 // it, its next checkpoints do not replace the last one that holds its work.
 func TestKeeper_SparesTheWorkBeforeAStart(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	c := l.ready(0)
 	c.scheduled("web", "{every: 10m, keep: {last: 1}}", "a")
 	c.awaitNext(clock, "the first checkpoint", isTaken)
@@ -117,7 +117,7 @@ func TestKeeper_SparesTheWorkBeforeAStart(t *testing.T) {
 // TestKeeper_ShowsFailures: a checkpoint that fails is visible with its reason until the next one
 // succeeds, also to the next leader.
 func TestKeeper_ShowsFailures(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	first := l.ready(0)
 	second := l.standby(1)
 	for range 1000 {
@@ -142,7 +142,7 @@ func TestKeeper_ShowsFailures(t *testing.T) {
 // TestKeeper_ForgetsFailuresAtAStart: new guests do not wait until the pause after the failures of
 // those before them is over.
 func TestKeeper_ForgetsFailuresAtAStart(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	c := l.ready(0)
 	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "filesystem full"))
 	c.scheduled("web", "{every: 10m}", "a")
@@ -161,7 +161,7 @@ func TestKeeper_ForgetsFailuresAtAStart(t *testing.T) {
 // TestKeeper_ShowsMissedCheckpoints: if another operation takes longer than the interval, that is
 // visible. When the operation has ended, one checkpoint is taken for all that were missed.
 func TestKeeper_ShowsMissedCheckpoints(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	c := l.ready(0)
 	c.scheduled("web", "{every: 10m}", "a")
 	release := make(chan struct{})
@@ -195,15 +195,15 @@ func TestKeeper_GivesWay(t *testing.T) {
 			return err
 		}},
 		{"delete a checkpoint", func(c *client) error {
-			list, err := c.ListCheckpoints(c.lab.t.Context(), &api.ListCheckpointsRequest{Cluster: "web"})
+			list, err := c.ListCheckpoints(c.rig.t.Context(), &api.ListCheckpointsRequest{Cluster: "web"})
 			if err == nil {
-				_, err = c.DeleteCheckpoint(c.lab.t.Context(), &api.DeleteCheckpointRequest{Id: list.GetCheckpoints()[0].GetId()})
+				_, err = c.DeleteCheckpoint(c.rig.t.Context(), &api.DeleteCheckpointRequest{Id: list.GetCheckpoints()[0].GetId()})
 			}
 			return err
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l, clock := newTimedLab(t, "n1")
+			l, clock := newTimedRig(t, "n1")
 			c := l.ready(0)
 			c.scheduled("web", "{every: 10m}", "a")
 			c.awaitNext(clock, "the first checkpoint", isTaken)
@@ -223,7 +223,7 @@ func TestKeeper_GivesWay(t *testing.T) {
 
 // TestKeeper_DoesNotGiveWayInVain: commands that change nothing do not abort an automatic checkpoint.
 func TestKeeper_DoesNotGiveWayInVain(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	c := l.ready(0)
 	c.scheduled("web", "{every: 10m}", "a")
 	c.awaitNext(clock, "the first checkpoint", isTaken)
@@ -250,7 +250,7 @@ func TestKeeper_DoesNotGiveWayInVain(t *testing.T) {
 // TestKeeper_NextLeaderContinues: the next leader takes a checkpoint when the first one would
 // have taken it, and not before.
 func TestKeeper_NextLeaderContinues(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	first := l.ready(0)
 	second := l.standby(1)
 	first.scheduled("web", "{every: 10m}", "a")
@@ -272,7 +272,7 @@ func TestKeeper_NextLeaderContinues(t *testing.T) {
 // TestKeeper_EndsBeforeTheTerm: a coordinator that is stopped records the end of its automatic
 // checkpoint, and leaves nothing to its successor.
 func TestKeeper_EndsBeforeTheTerm(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	l.grace = patience
 	c := l.ready(0)
 	arrived := make(chan struct{})
@@ -295,7 +295,7 @@ func TestKeeper_EndsBeforeTheTerm(t *testing.T) {
 // TestSetSchedule_OfARunningCluster: a schedule takes effect at once, and a rollback to a
 // checkpoint that was taken before the change does not undo it.
 func TestSetSchedule_OfARunningCluster(t *testing.T) {
-	l, clock := newTimedLab(t, "n1")
+	l, clock := newTimedRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	before := c.mustCheckpoint("web")

@@ -17,7 +17,7 @@ import (
 )
 
 // mortal runs an agent that the test can stop.
-func (l *lab) mortal(name string) (end func()) {
+func (l *rig) mortal(name string) (end func()) {
 	l.t.Helper()
 	a, err := coordinatortest.New(l.t.Context(), coordinatortest.Config{
 		Name: name, Repository: l.repoConfig(), MemoryBytes: 64 * mib,
@@ -59,7 +59,7 @@ func (b *logBook) says(words ...string) bool {
 // TestLost_NodeFailsACheckpointSoon stops an agent. A checkpoint must fail soon with the
 // reason, and the coordinator must log that the node is lost, and later that it is back.
 func TestLost_NodeFailsACheckpointSoon(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	l.leaseTTL = 2 * time.Second
 	end := l.mortal("n2")
 	book := &logBook{}
@@ -75,7 +75,7 @@ func TestLost_NodeFailsACheckpointSoon(t *testing.T) {
 	run(t, "coordinator", co.Run)
 	l.await("coordinator listens", func() bool { return len(co.Addresses()) == 1 })
 	c := dial(t, l.address(0))
-	c.lab = l
+	c.rig = l
 	l.await("two nodes are alive", func() bool { return c.alive() == 2 })
 	c.running("web", "a", "b")
 	c.mustCheckpoint("web")
@@ -112,7 +112,7 @@ func TestLost_NodeFailsACheckpointSoon(t *testing.T) {
 
 // TestLost_ProgressNamesTheHangingNode makes a node hang. Progress events must name it.
 func TestLost_ProgressNamesTheHangingNode(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
 	arrived, release := make(chan struct{}), make(chan struct{})

@@ -10,7 +10,7 @@ import (
 // If two agents use the same certificate, the second must be refused with an error that
 // names the first.
 func TestRegister_SecondAgentOfOneName(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	register := func(info *api.NodeInfo) error {
 		_, err := c.registry.Register(t.Context(), &api.RegisterRequest{Node: info})
@@ -33,7 +33,7 @@ func TestRegister_SecondAgentOfOneName(t *testing.T) {
 }
 
 func TestRegister_AddressThatNobodyCanDial(t *testing.T) {
-	c := newLab(t).start(0)
+	c := newRig(t).start(0)
 	for _, info := range []*api.NodeInfo{
 		{Name: "n1", Address: "[::]:7420", FabricAddress: "192.0.2.1:7421"},
 		{Name: "n1", Address: "192.0.2.1:7420", FabricAddress: "0.0.0.0:7421"},
@@ -44,7 +44,7 @@ func TestRegister_AddressThatNobodyCanDial(t *testing.T) {
 }
 
 func TestCheckpoint_LabelThatCannotBeShown(t *testing.T) {
-	c := newLab(t).start(0)
+	c := newRig(t).start(0)
 	_, err := follow(c.TakeCheckpoint(t.Context(), &api.CheckpointRequest{Cluster: "web", Label: "good\u202edab"}))
 	wantFault(t, err, fault.Invalid, "U+202E")
 }

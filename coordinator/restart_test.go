@@ -17,18 +17,18 @@ import (
 // taken starts a cluster of two guests, takes n checkpoints and returns them. The first
 // byte of guest a is 1 in the first checkpoint, 2 in the second, and so on.
 func (c *client) taken(name string, n int) []*api.Checkpoint {
-	c.lab.t.Helper()
+	c.rig.t.Helper()
 	c.running(name, "a", "b")
 	var all []*api.Checkpoint
 	for i := range n {
-		c.lab.touch(name, "a", byte(i+1))
+		c.rig.touch(name, "a", byte(i+1))
 		all = append(all, c.mustCheckpoint(name))
 	}
 	return all
 }
 
 // wantFirst fails the test unless the first byte of guest a is b.
-func (l *lab) wantFirst(cluster string, b byte) {
+func (l *rig) wantFirst(cluster string, b byte) {
 	l.t.Helper()
 	if got := l.memory(cluster, "a")[0]; got != b {
 		l.t.Errorf("the memory of guest a begins with %d, want %d", got, b)
@@ -36,7 +36,7 @@ func (l *lab) wantFirst(cluster string, b byte) {
 }
 
 func TestRestart_FromTheLatest(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
 	l.agents["n1"].Frames("web", l.agents["n1"].Guests("web")[0], 2)
@@ -74,7 +74,7 @@ func TestRestart_FromTheLatest(t *testing.T) {
 }
 
 func TestRestart_RunningClusterIsRolledBackOnRequestOnly(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 2)
 	_, err := c.restart(&api.RestartRequest{Cluster: "web"})
@@ -92,7 +92,7 @@ func TestRestart_RunningClusterIsRolledBackOnRequestOnly(t *testing.T) {
 
 // A rollback that cannot succeed must not end any guest.
 func TestRestart_RollbackTouchesNothingBeforeItFits(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 1)
 	for name, tc := range map[string]struct {
@@ -122,7 +122,7 @@ func TestRestart_RollbackTouchesNothingBeforeItFits(t *testing.T) {
 }
 
 func TestRestart_DryRunHasNoSideEffects(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 1)
 	if _, err := c.stopCluster("web"); err != nil {
@@ -146,7 +146,7 @@ func TestRestart_DryRunHasNoSideEffects(t *testing.T) {
 }
 
 func TestRestart_OnChosenNodes(t *testing.T) {
-	l := newLab(t, "n1", "n2", "n3")
+	l := newRig(t, "n1", "n2", "n3")
 	c := l.ready(0)
 	c.taken("web", 1)
 	if _, err := c.stopCluster("web"); err != nil {
@@ -161,7 +161,7 @@ func TestRestart_OnChosenNodes(t *testing.T) {
 }
 
 func TestRestart_TooLittleMemory(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.taken("web", 1)
 	c.running("db", "p", "q", "r", "s", "t", "u") // 6 of the 8 places; web has the other 2
@@ -180,7 +180,7 @@ func TestRestart_TooLittleMemory(t *testing.T) {
 // etcd is lost with all its contents. The repository alone must be enough to restart the
 // cluster, and later epochs must be newer than the old ones.
 func TestRestart_EtcdWiped(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 2)
 	c.stop()
@@ -211,7 +211,7 @@ func TestRestart_EtcdWiped(t *testing.T) {
 
 // damagePacks damages bytes in the packs that only this checkpoint needs, where only
 // reading the data can find it.
-func (l *lab) damagePacks(c *api.Checkpoint) {
+func (l *rig) damagePacks(c *api.Checkpoint) {
 	l.t.Helper()
 	m, err := l.repo.Manifest(l.t.Context(), c.GetCluster(), c.GetEpoch())
 	if err != nil {
@@ -248,7 +248,7 @@ func (l *lab) damagePacks(c *api.Checkpoint) {
 }
 
 func TestRestart_WalksBackOverDamage(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 4)
 	if _, err := c.stopCluster("web"); err != nil {
@@ -335,7 +335,7 @@ func TestRestart_WalksBackOverDamage(t *testing.T) {
 }
 
 // removePacks removes the packs that the previous checkpoint does not need.
-func (l *lab) removePacks(c *api.Checkpoint) {
+func (l *rig) removePacks(c *api.Checkpoint) {
 	l.t.Helper()
 	m, err := l.repo.Manifest(l.t.Context(), c.GetCluster(), c.GetEpoch())
 	if err != nil {
@@ -368,7 +368,7 @@ func TestRestart_AgentRefuses(t *testing.T) {
 		{"release hangs", coordinatortest.Release, coordinatortest.Hang(), fault.Unknown, "release-guests"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			l.timeouts = quick()
 			c := l.ready(0)
 			c.taken("web", 1)
@@ -391,7 +391,7 @@ func TestRestart_AgentRefuses(t *testing.T) {
 }
 
 func TestRestart_LostAnswers(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
 	l.agents["n1"].Frames("web", l.agents["n1"].Guests("web")[0], 5)
@@ -412,7 +412,7 @@ func TestRestart_LostAnswers(t *testing.T) {
 // TestRestart_ReportsWhatTheCheckpointLacked: the report must contain each guest once, even
 // if an answer was lost, and must not exceed its size limit.
 func TestRestart_ReportsWhatTheCheckpointLacked(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	on := map[string]string{"a": "n1", "b": "n2"}
@@ -444,7 +444,7 @@ func TestRestart_ReportsWhatTheCheckpointLacked(t *testing.T) {
 
 // All nodes lose their guests. The cluster can be restarted.
 func TestRestart_AfterAllGuestsWereLost(t *testing.T) {
-	l := newLab(t, "n1", "n2", "n3")
+	l := newRig(t, "n1", "n2", "n3")
 	c := l.ready(0)
 	c.taken("web", 1)
 	for _, a := range l.agents {
@@ -459,7 +459,7 @@ func TestRestart_AfterAllGuestsWereLost(t *testing.T) {
 // If a cluster was created again with other guests, a restart must refuse the checkpoint.
 // Only after the operator has deleted the cluster may the checkpoint's guests return.
 func TestRestart_SpecificationOfTheCheckpoint(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	all := c.taken("web", 1)
 	if _, err := c.stopCluster("web"); err != nil {
@@ -493,13 +493,13 @@ func TestRestart_SpecificationOfTheCheckpoint(t *testing.T) {
 // clocked starts a cluster with guest agents, whose clocks can be set, and takes a
 // checkpoint.
 func (c *client) clocked(name string) {
-	c.lab.t.Helper()
+	c.rig.t.Helper()
 	text := bytes.ReplaceAll(specOf(name, "a", "b"), []byte("defaults:\n"), []byte("defaults:\n  guest_agent: true\n"))
-	if _, err := c.CreateCluster(c.lab.t.Context(), &api.CreateClusterRequest{SpecYaml: text}); err != nil {
-		c.lab.t.Fatal(err)
+	if _, err := c.CreateCluster(c.rig.t.Context(), &api.CreateClusterRequest{SpecYaml: text}); err != nil {
+		c.rig.t.Fatal(err)
 	}
 	if _, err := c.startCluster(name); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	c.mustCheckpoint(name)
 }
@@ -507,7 +507,7 @@ func (c *client) clocked(name string) {
 // TestRestart_StepsClocksBeforeTheRelease: no guest may receive a frame before all clocks
 // are stepped. If that fails, no guest may be left.
 func TestRestart_StepsClocksBeforeTheRelease(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.clocked("web")
 	late := l.agents["n2"].Calls(coordinatortest.Release)

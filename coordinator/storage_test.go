@@ -16,7 +16,7 @@ import (
 
 // hang makes the repository's file system hang until heal is called or the test ends. asked
 // receives a value for each operation that hangs.
-func (l *lab) hang() (asked chan struct{}, heal func()) {
+func (l *rig) hang() (asked chan struct{}, heal func()) {
 	gone := make(chan struct{})
 	asked = make(chan struct{}, 1000)
 	l.disk.Break(func(bool) error {
@@ -37,7 +37,7 @@ func (l *lab) hang() (asked chan struct{}, heal func()) {
 
 // readOnly makes the repository's file system refuse all writes with errno until heal is
 // called.
-func (l *lab) readOnly(errno syscall.Errno) (heal func()) {
+func (l *rig) readOnly(errno syscall.Errno) (heal func()) {
 	l.disk.Break(func(writes bool) error {
 		if writes {
 			return errno
@@ -48,7 +48,7 @@ func (l *lab) readOnly(errno syscall.Errno) (heal func()) {
 }
 
 // nothingAside waits until all rounds that were set aside are settled.
-func (l *lab) nothingAside() {
+func (l *rig) nothingAside() {
 	l.t.Helper()
 	l.await("what was set aside is settled", func() bool {
 		ops, err := l.store.Unsettled(l.t.Context())
@@ -63,7 +63,7 @@ func TestStorage_RefusesWritesInARound(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EROFS, syscall.ENOSPC} {
 		for _, at := range []string{"persist", "commit"} {
 			t.Run(strings.ReplaceAll(errno.Error(), " ", "-")+"/"+at, func(t *testing.T) {
-				l := newLab(t, "n1", "n2")
+				l := newRig(t, "n1", "n2")
 				c := l.ready(0)
 				c.running("web", "a", "b")
 				before := c.mustCheckpoint("web")
@@ -135,7 +135,7 @@ func TestStorage_RefusesWritesInARound(t *testing.T) {
 // TestStorage_AbortIsRecordedByASuccessor stops the coordinator while the repository is
 // read-only. The successor must record the abort.
 func TestStorage_AbortIsRecordedByASuccessor(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	heal := l.readOnly(syscall.EROFS)
@@ -166,7 +166,7 @@ func TestStorage_HangsInTheCommit(t *testing.T) {
 		{"the abort lands first", false, repository.OutcomeAborted},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			l.timeouts = quick()
 			c := l.ready(0)
 			c.running("web", "a", "b")
@@ -226,7 +226,7 @@ func TestStorage_HangsInTheCommit(t *testing.T) {
 // TestStorage_HangDoesNotKeepTheLead stops a leader while the repository hangs. It must
 // end, and another coordinator must lead.
 func TestStorage_HangDoesNotKeepTheLead(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	first := l.ready(0)
 	first.running("web", "g1", "g2")
 	second := l.start(1)
@@ -249,7 +249,7 @@ func TestStorage_HangDoesNotKeepTheLead(t *testing.T) {
 // TestStorage_HangDoesNotKeepFromLeadingAgain deposes the only coordinator while the
 // repository hangs. It must lead again and serve.
 func TestStorage_HangDoesNotKeepFromLeadingAgain(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	only := l.ready(0)
 	only.running("web", "g1", "g2")
@@ -271,7 +271,7 @@ func TestStorage_HangDoesNotKeepFromLeadingAgain(t *testing.T) {
 // TestStorage_HangsAtTheStart stops a coordinator that has not been able to reach its
 // repository.
 func TestStorage_HangsAtTheStart(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	asked, heal := l.hang()
 	defer heal()
 	c := l.start(0)
@@ -298,7 +298,7 @@ func TestStorage_HangHoldsNoCluster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t, "n1")
+			l := newRig(t, "n1")
 			c := l.ready(0)
 			c.running("web", "a")
 			c.mustCheckpoint("web")

@@ -12,7 +12,7 @@ import (
 // Every command must report an unknown name with the same class, and suggest the closest
 // existing name.
 func TestNotFound_OneClassAndTheClosestName(t *testing.T) {
-	l := newLab(t, "node1")
+	l := newRig(t, "node1")
 	c := l.ready(0)
 	c.create("simulation", "a")
 	ctx := t.Context()

@@ -14,7 +14,7 @@ import (
 // returns, the report and "cluster show" must list its guests of the earlier incarnation. Then
 // these guests must be ended.
 func TestSuperseded_GuestsAreEnded(t *testing.T) {
-	l := newLab(t, "n2")
+	l := newRig(t, "n2")
 	l.leaseTTL = 3 * time.Second // long enough for a busy machine
 	n1, err := coordinatortest.New(t.Context(), coordinatortest.Config{
 		Name: "n1", Repository: l.repoConfig(), MemoryBytes: 64 * mib,
@@ -66,7 +66,7 @@ func TestSuperseded_GuestsAreEnded(t *testing.T) {
 
 // Guests must not be ended merely because the store does not know them.
 func TestSuperseded_UnknownGuestsAreKept(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	l.leaseTTL = 3 * time.Second // long enough for a busy machine
 	c := l.ready(0)
 	c.running("web", "a")
@@ -81,7 +81,7 @@ func TestSuperseded_UnknownGuestsAreKept(t *testing.T) {
 }
 
 // heartbeats waits until a node has registered n more times.
-func (l *lab) heartbeats(c *client, node string, n int) {
+func (l *rig) heartbeats(c *client, node string, n int) {
 	l.t.Helper()
 	seen := func() int64 {
 		reply, err := c.ListNodes(context.Background(), &api.ListNodesRequest{})

@@ -11,7 +11,7 @@ import (
 // A machine that no node's QEMU supports must be refused before anything is stored, with a
 // hint at the closest supported one.
 func TestCreate_UnsupportedMachine(t *testing.T) {
-	c := newLab(t).start(0)
+	c := newRig(t).start(0)
 	for name, machines := range map[string][]string{"n1": {"pc-q35-2.9", "pc-q35-7.1", "pc-q35-7.2", "pc-i440fx-9.9"}, "n2": {"pc-q35-9.2"}} {
 		_, err := c.registry.Register(t.Context(), &api.RegisterRequest{Node: &api.NodeInfo{
 			Name: name, Address: "127.0.0.1:1", FabricAddress: "127.0.0.1:1", QemuVersion: machines[0][7:],

@@ -24,7 +24,7 @@ import (
 // TestRounds_DiskThatDoesNotAnswerRefusesTheCut checks that a guest whose disk hangs is never
 // paused: the pause would last until the disk answers.
 func TestRounds_DiskThatDoesNotAnswerRefusesTheCut(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	var asked, stopped atomic.Int32
 	b.machines[0].onStop = func(context.Context) error {
 		stopped.Add(1)

@@ -14,7 +14,7 @@ import (
 // TestPrepare_RefusesAReplacedBaseImage checks that the guest keeps running and no checkpoint is
 // taken, because it could not be restarted.
 func TestPrepare_RefusesAReplacedBaseImage(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	base := filepath.Join(t.TempDir(), "base.img")
 	replace := func(content string) {
 		t.Helper()

@@ -24,12 +24,12 @@ import (
 	"fermata/vmm/vmmtest"
 )
 
-// checkBench returns a bench whose agent uses a real QEMU, and a request that the agent can carry
+// checkRig returns a rig whose agent uses a real QEMU, and a request that the agent can carry
 // out.
-func checkBench(t *testing.T) (*bench, *api.CheckGuestsRequest) {
+func checkRig(t *testing.T) (*rig, *api.CheckGuestsRequest) {
 	t.Helper()
 	mustrun.Need(t, mustrun.QEMU)
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	image := b.checkpoint(2)
 	dir, err := os.MkdirTemp("/dev/shm", "fermata-check-test-")
 	if err != nil {
@@ -64,7 +64,7 @@ func checkBench(t *testing.T) (*bench, *api.CheckGuestsRequest) {
 	return b, &api.CheckGuestsRequest{Create: req}
 }
 
-func (b *bench) check(req *api.CheckGuestsRequest) (checked bool, err error) {
+func (b *rig) check(req *api.CheckGuestsRequest) (checked bool, err error) {
 	err = b.agent.keeper.Check(b.t.Context(), req, func(u *api.CheckGuestsUpdate) error {
 		checked = checked || u.Checked
 		return nil
@@ -75,7 +75,7 @@ func (b *bench) check(req *api.CheckGuestsRequest) (checked bool, err error) {
 // TestCheckGuests_FindsWhatCreateWouldMeet checks requests that CreateGuests would refuse, while
 // the cluster's present guest keeps running.
 func TestCheckGuests_FindsWhatCreateWouldMeet(t *testing.T) {
-	b, good := checkBench(t)
+	b, good := checkRig(t)
 	for _, read := range []bool{false, true} {
 		good.ReadData = read
 		if checked, err := b.check(good); err != nil || !checked {
@@ -140,7 +140,7 @@ func TestCheckGuests_FindsWhatCreateWouldMeet(t *testing.T) {
 
 // TestCheckGuests_ReadsOnRequest damages pages, which only a check that reads them can find.
 func TestCheckGuests_ReadsOnRequest(t *testing.T) {
-	b, req := checkBench(t)
+	b, req := checkRig(t)
 	for _, p := range req.Create.Packs {
 		path := filepath.Join(b.agent.cfg.Repository.Dir, "packs", p[:2], p+".pack")
 		data, err := os.ReadFile(path)
@@ -173,7 +173,7 @@ func TestCheckGuests_CountsSpace(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			b, req := checkBench(t)
+			b, req := checkRig(t)
 			host, create := b.agent.host, req.Create
 			small, ofGuest := host.GuestsDir(), host.Dir
 			if kind == storage.KindMemory {

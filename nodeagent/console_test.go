@@ -16,7 +16,7 @@ import (
 // TestConsole_TakesBoundedRoom lets a guest print without end. Its console takes a bounded amount
 // of space and keeps the newest output, complete and at the right offsets.
 func TestConsole_TakesBoundedRoom(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.agent.cfg.ConsoleBytes = 256 << 10
 	path := b.machines[0].ConsolePath()
 	if err := b.machines[0].Stop(t.Context()); err != nil { // so that it does not print anything itself
@@ -74,7 +74,7 @@ func spaceOf(t *testing.T, path string) int64 {
 // TestConsole_OfAGuestOutOfReachIsTrimmed has a guest that Recover could not reach. It may still be
 // running and printing.
 func TestConsole_OfAGuestOutOfReachIsTrimmed(t *testing.T) {
-	b := newBench(t, 0)
+	b := newRig(t, 0)
 	b.agent.cfg.ConsoleBytes = 256 << 10
 	lost := &guest.Guest{Cluster: "c", Spec: &api.GuestSpec{Name: "g1"}, Dir: t.TempDir()}
 	b.cluster.SetAside(lost)

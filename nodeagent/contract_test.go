@@ -8,7 +8,7 @@ import (
 
 func TestAgent_KeepsTheContract(t *testing.T) {
 	apitest.Run(t, func(t *testing.T) apitest.Node {
-		b := newBench(t, 2)
+		b := newRig(t, 2)
 		node := apitest.Node{Server: &nodeServer{agent: b.agent}, Name: b.agent.cfg.Name, Cluster: b.cluster.Name}
 		for _, g := range b.cluster.Guests() {
 			node.Guests = append(node.Guests, g.Spec)

@@ -15,14 +15,14 @@ import (
 	"fermata/vmm/qemu"
 )
 
-func (b *bench) createRequest(cluster string, epoch uint64, guests ...*api.GuestSpec) *api.CreateGuestsRequest {
+func (b *rig) createRequest(cluster string, epoch uint64, guests ...*api.GuestSpec) *api.CreateGuestsRequest {
 	return &api.CreateGuestsRequest{Fence: b.fence, Cluster: cluster, Epoch: epoch, Guests: guests}
 }
 
 // TestCreateGuests_RepetitionLeavesARunningClusterAlone repeats a request after the release. If
 // that reset the journal to "not released", the next agent would keep the guests gated.
 func TestCreateGuests_RepetitionLeavesARunningClusterAlone(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	spec := b.cluster.Guests()[0].Spec
 	var updates int
 	err := b.agent.keeper.Create(t.Context(), b.createRequest("c", 1, spec), func(u *api.CreateGuestsUpdate) error {
@@ -55,7 +55,7 @@ func TestCreateGuests_RepetitionLeavesARunningClusterAlone(t *testing.T) {
 }
 
 func TestCreateGuests_LeavesNothingWhenOneFails(t *testing.T) {
-	b := newBench(t, 0)
+	b := newRig(t, 0)
 	kernel := filepath.Join(t.TempDir(), "kernel")
 	if err := os.WriteFile(kernel, []byte("kernel"), 0o600); err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func TestCreateGuests_LeavesNothingWhenOneFails(t *testing.T) {
 // TestEnter_OldOrdersAreNotCarriedOut lets one call wait for its turn until its caller gives up,
 // and another one until its coordinator is deposed.
 func TestEnter_OldOrdersAreNotCarriedOut(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	if err := b.cluster.TakeTurn(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestEnter_OldOrdersAreNotCarriedOut(t *testing.T) {
 // TestRecover_ListsWhatEnded recovers a guest that ended while no agent was running, and one whose
 // creation was interrupted.
 func TestRecover_ListsWhatEnded(t *testing.T) {
-	b := newBench(t, 0)
+	b := newRig(t, 0)
 	a := b.agent
 	ended, err := json.Marshal(qemu.State{Version: 1, PID: 1, BootID: "an earlier one"})
 	if err != nil {
@@ -178,7 +178,7 @@ func TestRecover_ListsWhatEnded(t *testing.T) {
 // TestLeave_ResumesAdoptedGuests destroys the guests although a round has not resumed them. An
 // adopted guest lives on, so it must run again.
 func TestLeave_ResumesAdoptedGuests(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	if err := b.cluster.EndRounds(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 const mib = 1 << 20
 
 // writeDisk lets a guest fill a part of its disk with a byte.
-func (b *bench) writeDisk(i int, value byte, off, size int64) {
+func (b *rig) writeDisk(i int, value byte, off, size int64) {
 	b.t.Helper()
 	if err := b.machines[i].WriteDisk("data", bytes.Repeat([]byte{value}, int(size)), off); err != nil {
 		b.t.Fatal(err)
@@ -26,7 +26,7 @@ func (b *bench) writeDisk(i int, value byte, off, size int64) {
 }
 
 // storedDisk returns the content of a guest's disk in an image.
-func (b *bench) storedDisk(image *api.NodeImage, i int) []byte {
+func (b *rig) storedDisk(image *api.NodeImage, i int) []byte {
 	b.t.Helper()
 	object := storage.Find(image.Guests[i], storage.KindDiskData, "data")
 	if object == nil || storage.Find(image.Guests[i], storage.KindDiskMap, "data") == nil {
@@ -44,7 +44,7 @@ func (b *bench) storedDisk(image *api.NodeImage, i int) []byte {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	content, err := reader.ReadBytes(b.t.Context(), ref, benchDiskBytes)
+	content, err := reader.ReadBytes(b.t.Context(), ref, rigDiskBytes)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func (b *bench) storedDisk(image *api.NodeImage, i int) []byte {
 // although the guest overwrites it before it is read. The next checkpoint reads only what was
 // written.
 func TestRounds_ReadDisksWhileGuestsRun(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.writeDisk(0, 1, 0, 6*mib)
 	want := bytes.Repeat([]byte{1}, 6*mib)
 	for _, round := range []struct{ epoch, read uint64 }{{2, 6 * mib}, {3, 2 * mib}} {
@@ -81,7 +81,7 @@ func TestRounds_ReadDisksWhileGuestsRun(t *testing.T) {
 
 // TestRounds_FullScratchFailsTheCheckpointOnly lets a guest overwrite more than the agent may keep.
 func TestRounds_FullScratchFailsTheCheckpointOnly(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.agent.rounds.Scratch = capture.NewScratch(t.TempDir(), mib)
 	if err := b.cut(2, stepBudget); err != nil {
 		t.Fatal(err)
@@ -123,7 +123,7 @@ func (s *hangingSnapshot) Close(ctx context.Context) error {
 
 // TestRounds_HangingDiskHoldsNoRound ends a round while it reads a disk that does not answer.
 func TestRounds_HangingDiskHoldsNoRound(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.writeDisk(0, 1, 0, mib)
 	asked := make(chan struct{}, 1)
 	b.machines[0].onSnapshot = func(s vmm.DiskSnapshot) vmm.DiskSnapshot {

@@ -10,7 +10,7 @@ import (
 )
 
 // endedGuest waits until the agent reports that a guest has ended, and returns the guest's status.
-func (b *bench) endedGuest(name string) *api.GuestStatus {
+func (b *rig) endedGuest(name string) *api.GuestStatus {
 	b.t.Helper()
 	var found *api.GuestStatus
 	b.await("guest "+name+" to be shown as ended", func() bool {
@@ -31,7 +31,7 @@ func (b *bench) endedGuest(name string) *api.GuestStatus {
 // TestEnding_IsKnown lets a guest end by itself. The agent must notice at once, report when and why
 // it ended, record that in the journal, and name the guest when it refuses a checkpoint.
 func TestEnding_IsKnown(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	before := time.Now()
 	b.machines[0].Crash()
 	g := b.endedGuest("g1")
@@ -60,7 +60,7 @@ func TestEnding_IsKnown(t *testing.T) {
 // TestEnding_OnPurposeIsNone checks that a guest that was destroyed does not count as one that has
 // ended by itself.
 func TestEnding_OnPurposeIsNone(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	g := b.cluster.Guests()[0]
 	if err := b.agent.keeper.Destroy(t.Context(), &api.DestroyGuestsRequest{Fence: b.fence, Cluster: "c"}); err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ type toolbox struct {
 	n    int
 }
 
-func (b *bench) toolOf(i int) *toolbox {
+func (b *rig) toolOf(i int) *toolbox {
 	ours, theirs := net.Pipe()
 	b.machines[i].tool <- theirs
 	b.t.Cleanup(func() { ours.Close() })
@@ -46,7 +46,7 @@ func (tb *toolbox) ask(do guestport.Verb, ranges ...guestport.Range) (reply gues
 }
 
 // write writes to a guest's memory, as the guest would.
-func (b *bench) write(i int, at int64, data []byte) {
+func (b *rig) write(i int, at int64, data []byte) {
 	b.t.Helper()
 	f, err := os.OpenFile(b.machines[i].Memory()[0].Path, os.O_RDWR, 0)
 	if err != nil {
@@ -59,7 +59,7 @@ func (b *bench) write(i int, at int64, data []byte) {
 }
 
 // memory returns the memory of guest i from an image.
-func (b *bench) memory(image *api.NodeImage, i int) []byte {
+func (b *rig) memory(image *api.NodeImage, i int) []byte {
 	b.t.Helper()
 	repo, err := b.agent.storage.Within(b.t.Context())
 	if err != nil {
@@ -86,7 +86,7 @@ func (b *bench) memory(image *api.NodeImage, i int) []byte {
 func TestExcludedMemory_IsInNoImage(t *testing.T) {
 	for name, room := range map[string]int64{"copied": 1 << 30, "stored in the pause": 0} {
 		t.Run(name, func(t *testing.T) {
-			b := newBench(t, 2)
+			b := newRig(t, 2)
 			b.agent.rounds.Budget = capture.NewBudget(room)
 			const at = 0xe00000
 			secret := bytes.Repeat([]byte("nobody may read this"), pageBytes/10)
@@ -140,7 +140,7 @@ func TestExcludedMemory_IsInNoImage(t *testing.T) {
 // TestExcludedMemory_NonsenseFromAGuest sends invalid requests. Each must be refused without
 // changing the registered memory or closing the port.
 func TestExcludedMemory_NonsenseFromAGuest(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	tool := b.toolOf(0)
 	page := guestport.Range{Start: 0xe00000, Bytes: pageBytes}
 	if r := tool.ask(guestport.Hide, page); r.Error != "" {

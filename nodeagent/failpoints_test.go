@@ -22,7 +22,7 @@ func TestFailpoints_NoneKeepsAGuestFromRunning(t *testing.T) {
 }
 
 func testFailpoints(t *testing.T, cut api.Cut) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	epoch := uint64(1)
 	for _, tc := range []struct {
 		point   failpoint.Point
@@ -79,7 +79,7 @@ func testFailpoints(t *testing.T, cut api.Cut) {
 
 // attempt runs a round to its end whatever happens, as a coordinator does, and reports whether it
 // could be committed.
-func (b *bench) attempt(epoch uint64, cut api.Cut) bool {
+func (b *rig) attempt(epoch uint64, cut api.Cut) bool {
 	b.t.Helper()
 	ctx := b.t.Context()
 	id := b.round(epoch)

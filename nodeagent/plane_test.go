@@ -20,7 +20,7 @@ import (
 
 // planeApart replaces the node's data plane, which runs inside the test process, by a separate
 // process.
-func (b *bench) planeApart() (pid int) {
+func (b *rig) planeApart() (pid int) {
 	b.t.Helper()
 	exe, err := os.Executable()
 	if err != nil {
@@ -58,7 +58,7 @@ func TestPlane_StoppedInACutKeepsNoGuestStopped(t *testing.T) {
 	const budget = time.Second
 	for _, cut := range []api.Cut{api.Cut_CUT_COLOURED, api.Cut_CUT_BARRIER} {
 		t.Run(cut.String(), func(t *testing.T) {
-			b := newBench(t, 2)
+			b := newRig(t, 2)
 			pid := b.planeApart()
 			for i := range b.machines {
 				b.answering(i, false)
@@ -91,7 +91,7 @@ func TestPlane_StoppedInACutKeepsNoGuestStopped(t *testing.T) {
 // TestPlane_StoppedKeepsNoHeartbeatWaiting checks that a node whose data plane is stopped can renew
 // its lease in time, however many clusters it has.
 func TestPlane_StoppedKeepsNoHeartbeatWaiting(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	pid := b.planeApart()
 	for _, name := range []string{"c2", "c3", "c4"} {
 		if _, err := b.agent.host.Fence(t.Context(), name, b.fence); err != nil {
@@ -130,7 +130,7 @@ func (p *failingPlane) ContinueCluster(name string, since, epoch uint64) error {
 // TestPlane_GuestsAreJoinedToItsSuccessor kills the data plane. The agent must start another one and
 // join the guests to it, even if that does not succeed at once.
 func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	pid := b.planeApart()
 	b.checkpoint(2)
 	w := b.agent.wire

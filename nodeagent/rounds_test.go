@@ -19,7 +19,7 @@ import (
 )
 
 func TestRounds_CutStoreAndCutAgain(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	for epoch := uint64(2); epoch < 5; epoch++ {
 		if image := b.checkpoint(epoch); len(image.Guests) != 2 || len(image.Packs) == 0 {
 			t.Errorf("image %v, want two guests in packs", image)
@@ -30,7 +30,7 @@ func TestRounds_CutStoreAndCutAgain(t *testing.T) {
 }
 
 func TestRounds_GuestThatDoesNotStopFailsTheRoundAndAllRun(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	broken := fault.New(fault.NoSpace, "disk is full")
 	b.machines[1].onStop = func(context.Context) error { return broken }
 	if err := b.cut(2, stepBudget); fault.ClassOf(err) != fault.NoSpace {
@@ -43,7 +43,7 @@ func TestRounds_GuestThatDoesNotStopFailsTheRoundAndAllRun(t *testing.T) {
 }
 
 func TestRounds_ResumeIsTriedUntilItSucceeds(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	var left atomic.Int32
 	left.Store(3)
 	b.machines[0].onContinue = func(context.Context) error {
@@ -64,7 +64,7 @@ func TestRounds_ResumeIsTriedUntilItSucceeds(t *testing.T) {
 // TestRounds_GuestThatTheWatchdogLetRun checks that the round fails if the watchdog resumed the
 // guest before its state was saved: memory that is read while the guest runs is not consistent.
 func TestRounds_GuestThatTheWatchdogLetRun(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	watchdog, err := b.machines[0].Reattach()
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestRounds_GuestThatTheWatchdogLetRun(t *testing.T) {
 }
 
 func TestRounds_GuestThatEndsWhileStoppedHoldsUpNobody(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	b.machines[0].onSave = func(context.Context) error {
 		b.machines[0].Crash()
 		return nil
@@ -99,7 +99,7 @@ func TestRounds_GuestThatEndsWhileStoppedHoldsUpNobody(t *testing.T) {
 // TestRounds_HangingDiskDoesNotKeepGuestsFromRunning lets the copying of a guest's memory hang in
 // the kernel, where it cannot be cancelled.
 func TestRounds_HangingDiskDoesNotKeepGuestsFromRunning(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	pipe := filepath.Join(t.TempDir(), "hangs")
 	if err := unix.Mkfifo(pipe, 0o600); err != nil { // opening it waits for a writer
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func TestRounds_HangingDiskDoesNotKeepGuestsFromRunning(t *testing.T) {
 }
 
 func TestRounds_AbandonedSaveIsNotReported(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.machines[0].onSave = func(ctx context.Context) error {
 		<-ctx.Done() // the save succeeds, but too late
 		return nil
@@ -134,7 +134,7 @@ func TestRounds_AbandonedSaveIsNotReported(t *testing.T) {
 }
 
 func TestEndRound_LetsGuestsRunInTheMiddleOfACut(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	saving := make(chan struct{}, 2)
 	for _, m := range b.machines {
 		m.onSave = func(ctx context.Context) error {
@@ -161,7 +161,7 @@ func TestEndRound_LetsGuestsRunInTheMiddleOfACut(t *testing.T) {
 }
 
 func TestReleaseGuests_LateRepetitionDoesNotDisturbACut(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	saving, goOn := make(chan struct{}), make(chan struct{})
 	b.machines[0].onSave = func(context.Context) error {
 		close(saving)
@@ -185,7 +185,7 @@ func TestReleaseGuests_LateRepetitionDoesNotDisturbACut(t *testing.T) {
 }
 
 func TestFence_NewerCoordinatorIsKnownToTheRounds(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	if _, err := b.agent.host.Fence(t.Context(), "c", &api.Fence{Store: 1, Token: 5}); err != nil {
 		t.Fatal(err)
 	}

@@ -27,9 +27,9 @@ const echoType = 0x88B6
 
 func echoMAC(i int) net.HardwareAddr { return net.HardwareAddr{0x52, 0x54, 0, 1, 0, byte(i)} }
 
-// answering gives guest i of a bench a NIC and a program that answers every frame while the guest
+// answering gives guest i of a rig a NIC and a program that answers every frame while the guest
 // runs. A deaf guest has no driver and never consumes a frame.
-func (b *bench) answering(i int, deaf bool) {
+func (b *rig) answering(i int, deaf bool) {
 	b.t.Helper()
 	near, far, err := port.NewPair()
 	if err != nil {
@@ -121,7 +121,7 @@ type observer struct {
 	longest []time.Duration // guarded by mu; longest time between two answers, by guest
 }
 
-func (b *bench) observe(guests int) *observer {
+func (b *rig) observe(guests int) *observer {
 	b.t.Helper()
 	o := &observer{out: make(chan []byte), gone: make(chan struct{}), last: make([]time.Time, guests), longest: make([]time.Duration, guests)}
 	err := b.agent.wire.Plane.AttachUplink(fabric.UplinkConfig{Cluster: "c", Network: "net", Outside: outside.Allow, Device: o})
@@ -211,7 +211,7 @@ func (o *observer) silences() []time.Duration {
 
 // cutObserved runs a round while the observer listens. By guest, it returns the silence that the
 // observer measured and the agent's report.
-func (b *bench) cutObserved(o *observer, epoch uint64, cut api.Cut, deaf int) ([]time.Duration, []*api.GuestReport) {
+func (b *rig) cutObserved(o *observer, epoch uint64, cut api.Cut, deaf int) ([]time.Duration, []*api.GuestReport) {
 	b.t.Helper()
 	b.await("guests to answer", func() bool { return o.heard(time.Time{}, deaf) })
 	o.silences()
@@ -247,7 +247,7 @@ const (
 )
 
 // saveSlowly makes saving a guest's devices take as long as it does with a disk.
-func (b *bench) saveSlowly() {
+func (b *rig) saveSlowly() {
 	for _, m := range b.machines {
 		m.onSave = func(context.Context) error {
 			time.Sleep(slowSave) // simulates the work of a disk, does not wait for anything
@@ -263,7 +263,7 @@ func TestSilence_IsReportedAndNobodyWaitsGated(t *testing.T) {
 	const guests, rounds = 3, 3
 	for _, cut := range []api.Cut{api.Cut_CUT_COLOURED, api.Cut_CUT_BARRIER} {
 		t.Run(cut.String(), func(t *testing.T) {
-			b := newBench(t, guests)
+			b := newRig(t, guests)
 			b.agent.rounds.AtOnce = 1
 			for i := range guests {
 				b.answering(i, false)
@@ -302,7 +302,7 @@ func TestSilence_IsReportedAndNobodyWaitsGated(t *testing.T) {
 // behind it.
 func TestSilence_EarlyFramesHoldUpNobodyOutside(t *testing.T) {
 	const guests = 3
-	b := newBench(t, guests)
+	b := newRig(t, guests)
 	b.agent.rounds.AtOnce = 1
 	b.chatty = true
 	for i := range guests {
@@ -335,7 +335,7 @@ func TestSilence_EarlyFramesHoldUpNobodyOutside(t *testing.T) {
 // long. The other guests must be cut meanwhile.
 func TestSilence_DeafGuestHoldsNobodyUp(t *testing.T) {
 	const guests, deaf = 3, 0
-	b := newBench(t, guests)
+	b := newRig(t, guests)
 	b.agent.rounds.AtOnce = 1
 	for i := range guests {
 		b.answering(i, i == deaf)

@@ -28,8 +28,8 @@ func statusNamed(t *testing.T, describe func() (*api.NodeInfo, error), guest str
 	return nil
 }
 
-// watched gives the guests of a bench a disk and starts the goroutine that watches disks.
-func (b *bench) watched() {
+// watched gives the guests of a rig a disk and starts the goroutine that watches disks.
+func (b *rig) watched() {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	base := filepath.Join(b.t.TempDir(), "base.img")
@@ -52,7 +52,7 @@ func (b *bench) watched() {
 // TestStall_IsShownAndMended stops a guest by a full disk. The agent must report why, refuse to
 // checkpoint the guest, and resume it as soon as there is space.
 func TestStall_IsShownAndMended(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	b.watched()
 	show := func() *api.GuestStatus {
 		return statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Describe(t.Context()) }, "g1")
@@ -76,7 +76,7 @@ func TestStall_IsShownAndMended(t *testing.T) {
 
 // TestStall_FailureIsExplained lets a guest fail while its QEMU continues to exist.
 func TestStall_FailureIsExplained(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	b.machines[0].failed.Store(true)
 	s := statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Describe(t.Context()) }, "g1")
 	_, err := b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 1000})
@@ -96,7 +96,7 @@ func TestStall_FailureIsExplained(t *testing.T) {
 // TestStall_InTheMiddleOfACut lets a guest's disk become full during a cut. The round fails, and
 // the other guest is resumed.
 func TestStall_InTheMiddleOfACut(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	m := b.machines[0]
 	m.noRoom.Store(true)
 	m.onStop = func(context.Context) error { m.write(); return nil } // a request that Stop drains

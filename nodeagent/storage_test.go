@@ -74,7 +74,7 @@ func TestStorage_HangHoldsNoRound(t *testing.T) {
 	for _, ends := range []string{"finish", "destroy"} {
 		for _, at := range []string{"prepare", "persist"} {
 			t.Run(at+"/"+ends, func(t *testing.T) {
-				b := newBench(t, 2)
+				b := newRig(t, 2)
 				b.checkpoint(2)
 				ended := make(chan error, 1)
 				var heal func()
@@ -121,7 +121,7 @@ func TestStorage_HangHoldsNoRound(t *testing.T) {
 // TestStorage_HangHoldsNoTurn lets the repository hang while guests are restored. When the caller
 // gives up, the next call on the cluster must get its turn.
 func TestStorage_HangHoldsNoTurn(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	image := b.checkpoint(2)
 	heal := b.disk.hang()
 	defer heal()

@@ -10,7 +10,7 @@ import (
 
 // TestEndOlder checks that EndOlder destroys the guests of a superseded incarnation, and no others.
 func TestEndOlder(t *testing.T) {
-	b := newBench(t, 2)
+	b := newRig(t, 2)
 	left := func() int { return len(b.cluster.Guests()) }
 	order := func(before, token uint64) error {
 		return b.agent.keeper.EndOlder(t.Context(), &api.SupersededIncarnation{
@@ -40,7 +40,7 @@ func TestEndOlder(t *testing.T) {
 
 // TestOrders_AreCarriedOut passes an order from a registration's answer to a running agent.
 func TestOrders_AreCarriedOut(t *testing.T) {
-	b := newBench(t, 1)
+	b := newRig(t, 1)
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {

@@ -21,9 +21,9 @@ import (
 
 const patience = 20 * time.Second
 
-// bench is a keeper for one running cluster. It is also its Operations, which answer as the test
+// rig is a keeper for one running cluster. It is also its Operations, which answer as the test
 // says.
-type bench struct {
+type rig struct {
 	t     *testing.T
 	store *memstore.Store
 	fence store.Fence
@@ -37,9 +37,9 @@ type bench struct {
 	waits   int   // calls that were refused because their turn had not come
 }
 
-func newBench(t *testing.T, schedule string) *bench {
+func newRig(t *testing.T, schedule string) *rig {
 	s := memstore.New(memstore.Config{})
-	b := &bench{t: t, store: s, fence: s.Elect(), clock: clockwork.NewFakeClock()}
+	b := &rig{t: t, store: s, fence: s.Elect(), clock: clockwork.NewFakeClock()}
 	text := "name: web\nguests: [{name: a, memory: 64MiB, kernel: /k}]\npolicies: {checkpoint: " + schedule + "}\n"
 	err := s.CreateCluster(t.Context(), b.fence, store.Cluster{Name: "web", Spec: []byte(text), State: api.ClusterState_CLUSTER_STATE_RUNNING})
 	if err != nil {
@@ -55,7 +55,7 @@ func newBench(t *testing.T, schedule string) *bench {
 	return b
 }
 
-func (b *bench) answer(done *int) error {
+func (b *rig) answer(done *int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	refuse := b.refuse
@@ -71,7 +71,7 @@ func (b *bench) answer(done *int) error {
 	return refuse
 }
 
-func (b *bench) TakeAutomatic(ctx context.Context, cluster string) error {
+func (b *rig) TakeAutomatic(ctx context.Context, cluster string) error {
 	if err := b.answer(&b.taken); err != nil {
 		return err
 	}
@@ -81,16 +81,16 @@ func (b *bench) TakeAutomatic(ctx context.Context, cluster string) error {
 	})
 }
 
-func (b *bench) Retain(context.Context, string) error { return b.answer(&b.deleted) }
+func (b *rig) Retain(context.Context, string) error { return b.answer(&b.deleted) }
 
-func (b *bench) set(refuse error) {
+func (b *rig) set(refuse error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.refuse = refuse
 }
 
 // until lets the time pass, in steps, until a condition holds.
-func (b *bench) until(what string, step time.Duration, cond func() bool) {
+func (b *rig) until(what string, step time.Duration, cond func() bool) {
 	b.t.Helper()
 	waittest.Until(b.t, patience, what, func() bool {
 		b.mu.Lock()
@@ -103,7 +103,7 @@ func (b *bench) until(what string, step time.Duration, cond func() bool) {
 	})
 }
 
-func (b *bench) reason() string {
+func (b *rig) reason() string {
 	c, err := b.store.Cluster(b.t.Context(), "web")
 	if err != nil {
 		b.t.Error(err)
@@ -114,7 +114,7 @@ func (b *bench) reason() string {
 // TestKeeper_WaitsForItsTurn: work whose turn has not come is tried again, which is no failure. If
 // its turn does not come for a whole interval, the reason is recorded.
 func TestKeeper_WaitsForItsTurn(t *testing.T) {
-	b := newBench(t, "{every: 1h, keep: {last: 1}}")
+	b := newRig(t, "{every: 1h, keep: {last: 1}}")
 	b.until("a checkpoint, after which old ones are deleted", time.Second, func() bool { return b.taken == 1 && b.deleted == 1 })
 	b.set(fault.New(fault.Busy, "deletion of checkpoint x@1 is in progress"))
 	b.until("the next one waits", time.Minute, func() bool { return b.waits > 1 })
@@ -134,7 +134,7 @@ func TestKeeper_WaitsForItsTurn(t *testing.T) {
 // TestKeeper_ShowsThatOldCheckpointsRemain: if the turn of a deletion does not come for a whole
 // interval, the reason is recorded, although new checkpoints are taken.
 func TestKeeper_ShowsThatOldCheckpointsRemain(t *testing.T) {
-	b := newBench(t, "{every: 1h, keep: {last: 1}}")
+	b := newRig(t, "{every: 1h, keep: {last: 1}}")
 	b.set(fault.New(fault.Busy, "checkpoint of cluster db is in progress"))
 	b.mu.Lock()
 	b.takes = true

@@ -163,7 +163,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 // measure ends the agents of one lab, and returns a row for each cell and one for all of them.
 func measure(ctx context.Context, o options, cells []cell, note func(string, ...any), complaints io.Writer) (rows []row, err error) {
 	begun := time.Now()
-	b, err := newBench(ctx, o, cells, note, complaints)
+	b, err := newRig(ctx, o, cells, note, complaints)
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +239,7 @@ const restartTime = 2 * time.Second
 
 // undisturbed measures the pulse of guests whose agents do not end, while the cluster is idle and
 // during checkpoints.
-func (b *bench) undisturbed(ctx context.Context, n int) (rows []row, err error) {
+func (b *rig) undisturbed(ctx context.Context, n int) (rows []row, err error) {
 	if n == 0 {
 		return nil, nil
 	}
@@ -265,7 +265,7 @@ func (b *bench) undisturbed(ctx context.Context, n int) (rows []row, err error) 
 }
 
 // row ends the agents of one cell.
-func (b *bench) row(ctx context.Context, c cell) (row, error) {
+func (b *rig) row(ctx context.Context, c cell) (row, error) {
 	r := row{Ending: c.ending.name, Phase: c.phase.name, Endings: c.n}
 	var worst pulse
 	for range c.n {

@@ -21,21 +21,21 @@ const standsStill = 5 * time.Second
 type fault struct {
 	name  string
 	lasts time.Duration
-	begin func(ctx context.Context, b *bench) (heal func() error, err error)
+	begin func(ctx context.Context, b *rig) (heal func() error, err error)
 }
 
 var faults = []fault{
-	{"kill agent", 0, func(_ context.Context, b *bench) (func() error, error) {
+	{"kill agent", 0, func(_ context.Context, b *rig) (func() error, error) {
 		return nil, b.signalAgent(syscall.SIGKILL)
 	}},
-	{"kill leader", 0, func(_ context.Context, b *bench) (func() error, error) {
+	{"kill leader", 0, func(_ context.Context, b *rig) (func() error, error) {
 		pid, err := b.lab.CoordinatorPID()
 		if err != nil {
 			return nil, err
 		}
 		return nil, syscall.Kill(pid, syscall.SIGKILL)
 	}},
-	{"stop agent 5 s", standsStill, func(_ context.Context, b *bench) (func() error, error) {
+	{"stop agent 5 s", standsStill, func(_ context.Context, b *rig) (func() error, error) {
 		pid, err := b.lab.AgentPID(faultyNode)
 		if err != nil {
 			return nil, err
@@ -46,7 +46,7 @@ var faults = []fault{
 			return ignoreGone(syscall.Kill(pid, syscall.SIGCONT))
 		}, syscall.Kill(pid, syscall.SIGSTOP)
 	}},
-	{"repository hangs", 20 * time.Second, func(_ context.Context, b *bench) (func() error, error) {
+	{"repository hangs", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) {
 		gone := make(chan struct{})
 		b.disk.Rule(func(faultfs.Op, string) faultfs.Fault { return faultfs.Fault{Wait: gone} })
 		return sync.OnceValue(func() error {
@@ -55,9 +55,9 @@ var faults = []fault{
 			return nil
 		}), nil
 	}},
-	{"repository read-only", 20 * time.Second, func(_ context.Context, b *bench) (func() error, error) { return b.refuseWrites(syscall.EROFS) }},
-	{"repository full", 20 * time.Second, func(_ context.Context, b *bench) (func() error, error) { return b.refuseWrites(syscall.ENOSPC) }},
-	{"node cut off", 20 * time.Second, func(ctx context.Context, b *bench) (func() error, error) {
+	{"repository read-only", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.EROFS) }},
+	{"repository full", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.ENOSPC) }},
+	{"node cut off", 20 * time.Second, func(ctx context.Context, b *rig) (func() error, error) {
 		return func() error { return b.link(context.WithoutCancel(ctx), "up") }, b.link(ctx, "down")
 	}},
 }
@@ -69,7 +69,7 @@ func ignoreGone(err error) error {
 	return err
 }
 
-func (b *bench) signalAgent(sig syscall.Signal) error {
+func (b *rig) signalAgent(sig syscall.Signal) error {
 	pid, err := b.lab.AgentPID(faultyNode)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func (b *bench) signalAgent(sig syscall.Signal) error {
 }
 
 // refuseWrites makes the repository's file system refuse every change with errno.
-func (b *bench) refuseWrites(errno syscall.Errno) (heal func() error, err error) {
+func (b *rig) refuseWrites(errno syscall.Errno) (heal func() error, err error) {
 	b.disk.Rule(func(op faultfs.Op, _ string) faultfs.Fault {
 		if op == faultfs.Read || op == faultfs.Fsync {
 			return faultfs.Fault{}
@@ -92,7 +92,7 @@ func (b *bench) refuseWrites(errno syscall.Errno) (heal func() error, err error)
 }
 
 // link sets the network link of the faulty node up or down, at its end in the lab's own namespace.
-func (b *bench) link(ctx context.Context, state string) error {
+func (b *rig) link(ctx context.Context, state string) error {
 	pid, err := b.lab.CoordinatorPID()
 	if err != nil {
 		return err

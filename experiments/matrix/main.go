@@ -98,7 +98,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		return err
 	}
 	note := result.Notes(stderr)
-	b, err := newBench(ctx, o, note)
+	b, err := newRig(ctx, o, note)
 	if err != nil {
 		return err
 	}

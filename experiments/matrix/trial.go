@@ -36,9 +36,9 @@ const (
 	tickBudget    = time.Minute       // limit until all guests print heartbeats
 )
 
-// bench is a lab with one cluster and one checkpoint of it. The repository is on a file system
+// rig is a lab with one cluster and one checkpoint of it. The repository is on a file system
 // that fails on demand.
-type bench struct {
+type rig struct {
 	lab    *labrun.Scratch
 	dir    string
 	points string // directory in which running processes look for failpoints
@@ -47,7 +47,7 @@ type bench struct {
 	note   func(string, ...any)
 }
 
-func newBench(ctx context.Context, o options, note func(string, ...any)) (_ *bench, err error) {
+func newRig(ctx context.Context, o options, note func(string, ...any)) (_ *rig, err error) {
 	if err := os.MkdirAll(o.scratch, 0o700); err != nil {
 		return nil, fmt.Errorf("make scratch directory: %w", err)
 	}
@@ -55,7 +55,7 @@ func newBench(ctx context.Context, o options, note func(string, ...any)) (_ *ben
 	if err != nil {
 		return nil, fmt.Errorf("make scratch directory: %w", err)
 	}
-	b := &bench{dir: dir, points: filepath.Join(dir, "points"), note: note}
+	b := &rig{dir: dir, points: filepath.Join(dir, "points"), note: note}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, b.close())
@@ -95,7 +95,7 @@ func newBench(ctx context.Context, o options, note func(string, ...any)) (_ *ben
 	return b, nil
 }
 
-func (b *bench) close() error {
+func (b *rig) close() error {
 	var errs []error
 	if b.lab != nil {
 		errs = append(errs, b.lab.End())
@@ -121,7 +121,7 @@ type shown struct {
 	} `json:"leftovers"` // guests of an earlier incarnation
 }
 
-func (b *bench) show(ctx context.Context) (s shown, err error) {
+func (b *rig) show(ctx context.Context) (s shown, err error) {
 	err = b.lab.Command(ctx, io.Discard, &s, "cluster", "show", clusterName, "-o", "json")
 	return s, err
 }
@@ -136,7 +136,7 @@ func (s shown) running() (n int) {
 }
 
 // machines returns the number of QEMU processes in the lab.
-func (b *bench) machines() (n int, err error) {
+func (b *rig) machines() (n int, err error) {
 	processes, err := labrun.Using(b.lab.Dir)
 	for _, p := range processes {
 		if p.Name() == result.QEMU {
@@ -156,7 +156,7 @@ func lastTick(console []byte) (last uint64) {
 }
 
 // ticking waits until every guest has printed further heartbeats.
-func (b *bench) ticking(ctx context.Context) error {
+func (b *rig) ticking(ctx context.Context) error {
 	first := map[string]uint64{}
 	consoles := &labrun.Consoles{Lab: b.lab.Lab, Cluster: clusterName, Count: guestCount}
 	return consoles.Await(ctx, tickBudget, "heartbeats of all guests", func(all map[string][]byte) (bool, error) {
@@ -174,7 +174,7 @@ func (b *bench) ticking(ctx context.Context) error {
 }
 
 // prepare brings the cluster to the state that a command needs.
-func (b *bench) prepare(ctx context.Context, running bool) error {
+func (b *rig) prepare(ctx context.Context, running bool) error {
 	s, err := b.show(ctx)
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (b *bench) prepare(ctx context.Context, running bool) error {
 }
 
 // try runs the trial of one cell. It returns an error only if the trial itself failed.
-func (b *bench) try(ctx context.Context, c cell) (r row, err error) {
+func (b *rig) try(ctx context.Context, c cell) (r row, err error) {
 	r = row{Command: c.command.name, Step: c.step.name, Fault: c.fault.name}
 	if err := b.prepare(ctx, c.command.running); err != nil {
 		return r, fmt.Errorf("prepare: %w", err)
@@ -240,7 +240,7 @@ func (b *bench) try(ctx context.Context, c cell) (r row, err error) {
 
 // meet causes the fault while the process pid is stopped at the step. It then continues the
 // process, waits for the command to end, and ends the fault.
-func (b *bench) meet(ctx context.Context, c cell, pid int, ended <-chan struct{}) error {
+func (b *rig) meet(ctx context.Context, c cell, pid int, ended <-chan struct{}) error {
 	heal, err := c.fault.begin(ctx, b)
 	if err == nil && !(c.step.node && c.fault.name == "stop agent 5 s") {
 		err = ignoreGone(syscall.Kill(pid, syscall.SIGCONT))
@@ -278,7 +278,7 @@ func said(err error) string {
 
 // judge waits until the cluster is in a stable state, compares that with what Fermata shows, and
 // tries the next command.
-func (b *bench) judge(ctx context.Context, c cell, r row) (row, error) {
+func (b *rig) judge(ctx context.Context, c cell, r row) (row, error) {
 	var s shown
 	var machines int
 	restErr := labrun.Poll(ctx, restBudget, "the cluster to reach a stable state", func() (bool, error) {

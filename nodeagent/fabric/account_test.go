@@ -14,7 +14,7 @@ func TestTotalBytes_HoldsSendersBack(t *testing.T) {
 		total  = 150_000
 		queue  = 20_000
 	)
-	w := newWorld(t, 1, 4, 0, func(cfg *fabric.Config) { cfg.TotalBytes, cfg.QueueBytes, cfg.HoldBytes = total, queue, 10*total })
+	w := newRig(t, 1, 4, 0, func(cfg *fabric.Config) { cfg.TotalBytes, cfg.QueueBytes, cfg.HoldBytes = total, queue, 10*total })
 	n := w.nodes[0]
 	for _, to := range []int{2, 3} {
 		must(t, n.ports[to].Gate())

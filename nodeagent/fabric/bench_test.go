@@ -10,7 +10,7 @@ import (
 func BenchmarkSwitch(b *testing.B) {
 	for _, nodes := range []int{1, 2} {
 		b.Run(fmt.Sprintf("nodes=%d", nodes), func(b *testing.B) {
-			w := newWorld(b, nodes, 2/nodes, 0, nil)
+			w := newRig(b, nodes, 2/nodes, 0, nil)
 			src, dst := w.guests()[0], w.guests()[1]
 			b.SetBytes(1514)
 			b.ReportAllocs()
@@ -25,7 +25,7 @@ func BenchmarkSwitch(b *testing.B) {
 // BenchmarkCut takes cuts of an idle cluster. It measures the time that the fabric adds to a
 // checkpoint, during the pause and before it.
 func BenchmarkCut(b *testing.B) {
-	w := newWorld(b, 3, 2, 0, nil)
+	w := newRig(b, 3, 2, 0, nil)
 	epoch := uint64(1)
 	for b.Loop() {
 		epoch++

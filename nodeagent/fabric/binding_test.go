@@ -9,7 +9,7 @@ import (
 )
 
 // bind tells every node the NICs of the others' guests, as a specification does.
-func (w *world) bind() {
+func (w *rig) bind() {
 	w.t.Helper()
 	peers := w.peers()
 	for i, n := range w.nodes {
@@ -36,7 +36,7 @@ func (g *guest) claim(src, dst int, seq uint64) {
 
 // wantAll has one guest send frames to another, which must get all of them. None may be
 // diverted to a station that claimed its address before.
-func (w *world) wantAll(from, to *guest) {
+func (w *rig) wantAll(from, to *guest) {
 	w.t.Helper()
 	before := len(to.now().received)
 	for range 10 {
@@ -49,7 +49,7 @@ func (w *world) wantAll(from, to *guest) {
 func TestBinding_OutsiderTakesNoGuestsTraffic(t *testing.T) {
 	for id, place := range map[int]string{2: "guest beside the uplink", 3: "guest of another node"} {
 		t.Run(place, func(t *testing.T) {
-			w := newWorld(t, 2, 2, 0, nil)
+			w := newRig(t, 2, 2, 0, nil)
 			w.bind()
 			all := w.guests()
 			reader, victim := all[0], all[id-1]
@@ -73,7 +73,7 @@ func TestBinding_OutsiderTakesNoGuestsTraffic(t *testing.T) {
 // A guest claims the address of another one. The victim must keep its traffic wherever thief,
 // victim and sender are.
 func TestBinding_GuestTakesNoOthersTraffic(t *testing.T) {
-	w := newWorld(t, 3, 2, 0, nil)
+	w := newRig(t, 3, 2, 0, nil)
 	w.bind()
 	all := w.guests()
 	seq := uint64(1 << 32)
@@ -106,7 +106,7 @@ func TestBinding_GuestTakesNoOthersTraffic(t *testing.T) {
 // administrator has set. The network must learn them and notice when they move.
 func TestBinding_FurtherAddressesAreLearntAndMove(t *testing.T) {
 	const nested = 77
-	w := newWorld(t, 2, 2, 0, nil)
+	w := newRig(t, 2, 2, 0, nil)
 	w.bind()
 	all := w.guests()
 	for round, at := range []int{0, 2, 1} { // the nested machine moves between guests
@@ -127,11 +127,11 @@ func TestBinding_FurtherAddressesAreLearntAndMove(t *testing.T) {
 	}
 }
 
-func hostPort(w *world, guest int) *fabric.Port { return w.nodes[guest/2].ports[guest%2] }
+func hostPort(w *rig, guest int) *fabric.Port { return w.nodes[guest/2].ports[guest%2] }
 
 // If all NICs are known, even the first frame goes only to its receiver.
 func TestBinding_NothingIsFlooded(t *testing.T) {
-	w := newWorld(t, 2, 2, 0, nil)
+	w := newRig(t, 2, 2, 0, nil)
 	w.bind()
 	all := w.guests()
 	w.wantAll(all[0], all[2])

@@ -106,17 +106,17 @@ func (n *node) attach(id int, ring int, gated bool) (*guest, *fabric.Port) {
 	return g, p
 }
 
-// world is a cluster over several nodes.
-type world struct {
+// rig is a cluster over several nodes.
+type rig struct {
 	t     testing.TB
 	nodes []*node
 }
 
-// newWorld makes a cluster in epoch 1, with guests guests on each of nodes nodes. The guests
+// newRig makes a cluster in epoch 1, with guests guests on each of nodes nodes. The guests
 // are numbered consecutively from 1.
-func newWorld(t testing.TB, nodes, guests, ring int, change func(*fabric.Config)) *world {
+func newRig(t testing.TB, nodes, guests, ring int, change func(*fabric.Config)) *rig {
 	t.Helper()
-	w := &world{t: t}
+	w := &rig{t: t}
 	for i := range nodes {
 		w.nodes = append(w.nodes, newNode(t, fmt.Sprintf("n%d", i+1), change))
 	}
@@ -131,7 +131,7 @@ func newWorld(t testing.TB, nodes, guests, ring int, change func(*fabric.Config)
 	return w
 }
 
-func (w *world) peers() []fabric.Peer {
+func (w *rig) peers() []fabric.Peer {
 	var peers []fabric.Peer
 	for _, n := range w.nodes {
 		peers = append(peers, fabric.Peer{Node: n.name, Address: n.addr})
@@ -139,7 +139,7 @@ func (w *world) peers() []fabric.Peer {
 	return peers
 }
 
-func (w *world) members() []string {
+func (w *rig) members() []string {
 	var m []string
 	for _, n := range w.nodes {
 		m = append(m, n.name)
@@ -147,7 +147,7 @@ func (w *world) members() []string {
 	return m
 }
 
-func (w *world) guests() []*guest {
+func (w *rig) guests() []*guest {
 	var gs []*guest
 	for _, n := range w.nodes {
 		gs = append(gs, n.guests...)
@@ -188,7 +188,7 @@ func bySource(frames []stamp) map[int][]stamp {
 
 // awaitAll waits until each guest has received as many frames as were sent to it, and then
 // checks that they are the right ones, in order.
-func (w *world) awaitAll() {
+func (w *rig) awaitAll() {
 	w.t.Helper()
 	points := make(map[int]point)
 	for _, g := range w.guests() {

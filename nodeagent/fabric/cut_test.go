@@ -35,7 +35,7 @@ func TestCut_ExactUnderLoad(t *testing.T) {
 				if c.tight {
 					change = func(cfg *fabric.Config) { cfg.QueueBytes, cfg.LinkBytes = 8192, 8192 }
 				}
-				w := newWorld(t, 3, 2, c.ring, change)
+				w := newRig(t, 3, 2, c.ring, change)
 				proxies := w.interpose()
 				stop := w.traffic()
 				defer stop()
@@ -127,7 +127,7 @@ func TestCut_LinkFaults(t *testing.T) {
 		for _, kind := range cutKinds {
 			t.Run(kind.name+", "+name, func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t, 3, 1, 64, nil)
+				w := newRig(t, 3, 1, 64, nil)
 				proxies := w.interpose()
 				stop := w.traffic()
 				defer stop()
@@ -155,7 +155,7 @@ func TestCut_AbortedRoundsDoNoHarm(t *testing.T) {
 }
 
 func testAbortedRounds(t *testing.T, coloured bool) {
-	w := newWorld(t, 3, 1, 16, nil)
+	w := newRig(t, 3, 1, 16, nil)
 	stop := w.traffic()
 	defer stop()
 	given := 0
@@ -186,7 +186,7 @@ func testAbortedRounds(t *testing.T, coloured bool) {
 // A cluster is restarted from a cut on new nodes, as a new incarnation, with the recorded
 // frames injected first. The control restarts it without the channel state and loses frames.
 func TestRestart_ChannelStateClosesTheGap(t *testing.T) {
-	w := newWorld(t, 2, 2, 16, nil)
+	w := newRig(t, 2, 2, 16, nil)
 	// Blocking a link around the cut leaves frames in flight on it.
 	proxies := w.interpose()
 	w.chatter(50)
@@ -211,7 +211,7 @@ func TestRestart_ChannelStateClosesTheGap(t *testing.T) {
 		n.stop()
 	}
 
-	again := newWorldFrom(t, records)
+	again := newRigFrom(t, records)
 	for _, n := range again.nodes {
 		for i, g := range n.guests {
 			frames, err := fabric.DecodeFrames(fabric.EncodeFrames(records[g.id].channel))
@@ -227,7 +227,7 @@ func TestRestart_ChannelStateClosesTheGap(t *testing.T) {
 	again.chatter(50)
 	again.awaitAll()
 
-	control := newWorldFrom(t, records)
+	control := newRigFrom(t, records)
 	control.release()
 	lost := 0
 	due := dueByPair(points(records))
@@ -242,10 +242,10 @@ func TestRestart_ChannelStateClosesTheGap(t *testing.T) {
 	}
 }
 
-// newWorldFrom makes gated guests in the state that they had at their points, two per node.
-func newWorldFrom(t *testing.T, records map[int]record) *world {
+// newRigFrom makes gated guests in the state that they had at their points, two per node.
+func newRigFrom(t *testing.T, records map[int]record) *rig {
 	t.Helper()
-	w := &world{t: t}
+	w := &rig{t: t}
 	for i := range 2 {
 		w.nodes = append(w.nodes, newNode(t, fmt.Sprintf("m%d", i+1), nil))
 	}
@@ -263,7 +263,7 @@ func newWorldFrom(t *testing.T, records map[int]record) *world {
 	return w
 }
 
-func (w *world) release() {
+func (w *rig) release() {
 	for _, n := range w.nodes {
 		for _, p := range n.ports {
 			p.Ungate()
@@ -274,7 +274,7 @@ func (w *world) release() {
 // A frame of the new epoch that overtakes an older one on another link waits in the same
 // queue, but is not part of the channel state.
 func TestCut_NewerFramesWaitAndAreNotRecorded(t *testing.T) {
-	w := newWorld(t, 3, 1, 0, nil)
+	w := newRig(t, 3, 1, 0, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	slow := newProxy(t, b.addr) // between c and b
 	for _, n := range w.nodes {
@@ -352,7 +352,7 @@ func must(t testing.TB, err error) {
 // If a member resumes its guest and ends the cut early, other nodes can no longer complete
 // it. The fabric must return an error instead of recording an inconsistent cut.
 func TestCut_OrphanIsRefused(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	must(t, a.fabric.BeginCut(clusterName, 2, w.members(), patience))
 	must(t, a.ports[0].Gate())
@@ -385,7 +385,7 @@ func TestCut_OrphanIsRefused(t *testing.T) {
 // A frame that the port's reader has taken from the socket but not yet queued must be
 // switched before its sender passes the cut.
 func TestCut_WaitsForFramesHeldByTheReader(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 150 })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 150 })
 	n := w.nodes[0]
 	a, b := n.guests[0], n.guests[1]
 	must(t, n.fabric.BeginCut(clusterName, 2, w.members(), patience))
@@ -419,7 +419,7 @@ func TestCut_WaitsForFramesHeldByTheReader(t *testing.T) {
 }
 
 func TestCut_ChecksItsPreconditions(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	n := w.nodes[0]
 	f, ctx := n.fabric, budget(t)
 	want := func(what string, err, class error) {
@@ -462,11 +462,11 @@ func TestCut_ChecksItsPreconditions(t *testing.T) {
 	must(t, f.RemoveCluster(clusterName))
 }
 
-// newWorldInCut makes three nodes with one guest each and begins the cut of epoch 2 on them.
+// newRigInCut makes three nodes with one guest each and begins the cut of epoch 2 on them.
 // All nodes have learnt where the second guest is.
-func newWorldInCut(t *testing.T) *world {
+func newRigInCut(t *testing.T) *rig {
 	t.Helper()
-	w := newWorld(t, 3, 1, 0, nil)
+	w := newRig(t, 3, 1, 0, nil)
 	w.nodes[1].guests[0].send(everybody, 60)
 	w.awaitAll()
 	for _, n := range w.nodes {
@@ -478,7 +478,7 @@ func newWorldInCut(t *testing.T) *world {
 // A frame that a guest sends after its point waits until the receiver has passed its own, and
 // is not recorded. Frames that others sent before their points overtake it.
 func TestCut_EarlyFramesWaitForTheirReceiver(t *testing.T) {
-	w := newWorldInCut(t)
+	w := newRigInCut(t)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	a.cutGuest(t, 2)
 	a.guests[0].send(b.guests[0].id, 60) // after a's point
@@ -509,7 +509,7 @@ func TestCut_EarlyFramesWaitForTheirReceiver(t *testing.T) {
 
 // A batch that the writer takes from the queue must end before the first early frame.
 func TestCut_EarlyFramesWaitBehindOlderOnes(t *testing.T) {
-	w := newWorldInCut(t)
+	w := newRigInCut(t)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	must(t, b.ports[0].Gate())
 	waiting := func(want uint64) func() bool {
@@ -539,7 +539,7 @@ func TestCut_EarlyFramesWaitBehindOlderOnes(t *testing.T) {
 // A frame that is still on a link when its receiver passes its point is delivered at once,
 // and also recorded.
 func TestCut_OlderFramesAreRecordedWhileTheGuestRuns(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	proxies := w.interpose()
 	a.guests[0].send(b.guests[0].id, 60)
@@ -575,7 +575,7 @@ func TestCut_OlderFramesAreRecordedWhileTheGuestRuns(t *testing.T) {
 // If a guest passes the cut too late, early frames wait for it no longer than the patience.
 // That cut then fails, but the next one succeeds.
 func TestCut_PatienceEnds(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	for _, n := range w.nodes {
 		must(t, n.fabric.BeginCut(clusterName, 2, w.members(), 5*time.Millisecond))
@@ -604,7 +604,7 @@ func TestCut_PatienceEnds(t *testing.T) {
 
 // EndCut delivers the frames that wait for the cut.
 func TestCut_EndDeliversEarlyFrames(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	for _, n := range w.nodes {
 		must(t, n.fabric.BeginCut(clusterName, 2, w.members(), patience))
@@ -624,7 +624,7 @@ func TestCut_TooMuchInFlight(t *testing.T) {
 		"of the node":  func(cfg *fabric.Config) { cfg.TotalBytes = 2000 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, 1, 2, 0, limit)
+			w := newRig(t, 1, 2, 0, limit)
 			n := w.nodes[0]
 			must(t, n.fabric.BeginCut(clusterName, 2, w.members(), patience))
 			must(t, errors.Join(n.ports[1].Gate(), n.ports[1].Drain(budget(t))))

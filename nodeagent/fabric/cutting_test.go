@@ -142,7 +142,7 @@ func jitter(most time.Duration) {
 
 // cut begins a cut on all nodes and then takes them through it concurrently. If quitter ≥ 0,
 // that node gives up before a random step, and the others after a short time limit.
-func (w *world) cut(epoch uint64, coloured bool, quitter int) (map[int]record, error) {
+func (w *rig) cut(epoch uint64, coloured bool, quitter int) (map[int]record, error) {
 	w.t.Helper()
 	limit := testBudget
 	if quitter >= 0 {
@@ -210,7 +210,7 @@ func points(records map[int]record) map[int]point {
 
 // traffic has every guest send random frames until stop is called. Senders pause between
 // bursts so that the race detector keeps up.
-func (w *world) traffic() (stop func()) {
+func (w *rig) traffic() (stop func()) {
 	done := make(chan struct{})
 	var senders sync.WaitGroup
 	all := w.guests()
@@ -236,7 +236,7 @@ func (w *world) traffic() (stop func()) {
 }
 
 // checkNoPurge checks that no frame was inside a QEMU when it was stopped.
-func (w *world) checkNoPurge() {
+func (w *rig) checkNoPurge() {
 	w.t.Helper()
 	for _, g := range w.guests() {
 		g.mu.Lock()
@@ -253,7 +253,7 @@ var cutKinds = []struct {
 }{{"barrier", false}, {"coloured", true}}
 
 // early returns how often frames had to wait for their receivers' points.
-func (w *world) early() (n uint64) {
+func (w *rig) early() (n uint64) {
 	for _, node := range w.nodes {
 		for _, p := range node.ports {
 			n += p.Stats().Early
@@ -263,7 +263,7 @@ func (w *world) early() (n uint64) {
 }
 
 // interpose puts a proxy in front of every node.
-func (w *world) interpose() map[string]*proxy {
+func (w *rig) interpose() map[string]*proxy {
 	w.t.Helper()
 	proxies := make(map[string]*proxy)
 	var peers []fabric.Peer

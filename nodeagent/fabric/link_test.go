@@ -18,7 +18,7 @@ import (
 
 // Every connection breaks after a random number of bytes in either direction.
 func TestLink_ResetsLoseDoubleAndReorderNothing(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	proxies := w.interpose()
 	for _, p := range proxies {
 		p.setLife(20_000)
@@ -40,7 +40,7 @@ func TestLink_ResetsLoseDoubleAndReorderNothing(t *testing.T) {
 // Frames wait for a peer that does not have the cluster yet, so none is lost when the nodes
 // create the cluster one after the other.
 func TestLink_WaitsForThePeersCluster(t *testing.T) {
-	w := &world{t: t, nodes: []*node{newNode(t, "n1", nil), newNode(t, "n2", nil)}}
+	w := &rig{t: t, nodes: []*node{newNode(t, "n1", nil), newNode(t, "n2", nil)}}
 	w.nodes[0].create(1, w.peers())
 	w.nodes[0].attach(1, 0, false)
 	w.nodes[0].guests[0].send(2, 60)
@@ -68,7 +68,7 @@ func clusterStats(t testing.TB, n *node) fabric.ClusterStats {
 
 // Nodes with different incarnations of a cluster exchange no frames in either direction.
 func TestLink_IncarnationsDoNotMix(t *testing.T) {
-	w := &world{t: t, nodes: []*node{newNode(t, "n1", nil), newNode(t, "n2", nil)}}
+	w := &rig{t: t, nodes: []*node{newNode(t, "n1", nil), newNode(t, "n2", nil)}}
 	past, present := w.nodes[0], w.nodes[1]
 	past.create(3, w.peers())
 	present.create(9, w.peers())
@@ -155,7 +155,7 @@ func TestLink_CertificateMustNameTheNode(t *testing.T) {
 		ca.withTLS(cfg, cfg.Node)
 		cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &logged, Level: hclog.Debug})
 	}
-	w := &world{t: t, nodes: []*node{
+	w := &rig{t: t, nodes: []*node{
 		newNode(t, "n1", honest),
 		newNode(t, "n2", func(cfg *fabric.Config) {
 			ca.withTLS(cfg, "n3") // a certificate of another node
@@ -184,7 +184,7 @@ func anyServer(f func(string) *tls.Config) func(string) *tls.Config {
 }
 
 func TestFabric_RunEndsEverything(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	n := w.nodes[0]
 	awaitTrue(t, "fabric accepts", func() bool { return clusterStats(t, w.nodes[1]).Links[0].Connects > 0 })
 	if err := n.fabric.Run(t.Context()); err == nil {
@@ -265,7 +265,7 @@ func TestLink_SlowGuestHoldsUpNoOther(t *testing.T) {
 
 // slowGuestHoldsUpNoOther has a guest of another node send many frames to the address to(slow).
 func slowGuestHoldsUpNoOther(t *testing.T, to func(slow *guest) int) {
-	w := newWorld(t, 2, 2, 0, func(c *fabric.Config) {
+	w := newRig(t, 2, 2, 0, func(c *fabric.Config) {
 		c.QueueBytes, c.LinkBytes, c.StallTime = 64<<10, 64<<10, time.Hour
 	})
 	proxies := w.interpose()

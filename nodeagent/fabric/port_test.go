@@ -32,7 +32,7 @@ func sendMany(src, dst *guest, count int) {
 }
 
 func TestPort_GateHoldsInOrderAndUngateDelivers(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, nil)
+	w := newRig(t, 1, 2, 0, nil)
 	n := w.nodes[0]
 	a, b, port := n.guests[0], n.guests[1], n.ports[1]
 	sendMany(a, b, 10)
@@ -82,7 +82,7 @@ func socketCapacity(t *testing.T, size int) uint64 {
 // If the gate closes while the writer waits for a guest whose socket is full, the frame must
 // stay in the queue instead of entering the socket later.
 func TestPort_GateInterruptsAWaitingWriter(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.StallTime = time.Hour })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.StallTime = time.Hour })
 	n := w.nodes[0]
 	a, b, port := n.guests[0], n.guests[1], n.ports[1]
 	b.setDeaf(true)
@@ -110,7 +110,7 @@ func TestPort_GateInterruptsAWaitingWriter(t *testing.T) {
 }
 
 func TestPort_DrainMeansDelivered(t *testing.T) {
-	w := newWorld(t, 1, 2, 4, nil)
+	w := newRig(t, 1, 2, 4, nil)
 	n := w.nodes[0]
 	a, b, port := n.guests[0], n.guests[1], n.ports[1]
 	for round := range 20 {
@@ -137,7 +137,7 @@ func TestPort_DrainMeansDelivered(t *testing.T) {
 // Without the sentinel, a NIC with an empty socket would count as drained while QEMU still
 // holds a frame, which the stop would purge.
 func TestPort_DrainSeesTheFrameInsideQEMU(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, nil)
+	w := newRig(t, 1, 2, 0, nil)
 	n := w.nodes[0]
 	a, b, port := n.guests[0], n.guests[1], n.ports[1]
 	b.setDeaf(true)
@@ -158,7 +158,7 @@ func TestPort_DrainSeesTheFrameInsideQEMU(t *testing.T) {
 }
 
 func TestPort_StalledGuestDoesNotStopOthers(t *testing.T) {
-	w := newWorld(t, 1, 3, 0, func(cfg *fabric.Config) {
+	w := newRig(t, 1, 3, 0, func(cfg *fabric.Config) {
 		cfg.StallTime, cfg.QueueBytes = 500*time.Millisecond, 8192
 	})
 	n := w.nodes[0]
@@ -198,7 +198,7 @@ func TestPort_StalledGuestDoesNotStopOthers(t *testing.T) {
 // as if it had no processor. It must lose no frame as long as they fit into its queue.
 func TestPort_SlowGuestLosesNothing(t *testing.T) {
 	const stall = 50 * time.Millisecond
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.StallTime = stall })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.StallTime = stall })
 	n := w.nodes[0]
 	a, slow, port := n.guests[0], n.guests[1], n.ports[1]
 	slow.setDeaf(true)
@@ -215,7 +215,7 @@ func TestPort_SlowGuestLosesNothing(t *testing.T) {
 
 func TestPort_HoldLimitBacksUp(t *testing.T) {
 	const frames = 400
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 100_000 })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 100_000 })
 	n := w.nodes[0]
 	a, b, port := n.guests[0], n.guests[1], n.ports[1]
 	if err := port.Gate(); err != nil {
@@ -274,7 +274,7 @@ func TestPort_InjectComesFirst(t *testing.T) {
 
 // A port can be detached while its own workers, or those of other ports, are blocked.
 func TestPort_DetachUnblocksEverybody(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 4096 })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 4096 })
 	n := w.nodes[0]
 	a, b := n.guests[0], n.guests[1]
 	if err := n.ports[1].Gate(); err != nil {
@@ -348,7 +348,7 @@ func TestAttach_Refuses(t *testing.T) {
 // therefore fail while the fabric holds up the guest.
 func TestPort_DrainWaitsForEgressHeldUp(t *testing.T) {
 	const frames = 6000 // more than the socket takes
-	w := newWorld(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 4096 })
+	w := newRig(t, 1, 2, 0, func(cfg *fabric.Config) { cfg.HoldBytes = 4096 })
 	n := w.nodes[0]
 	a, b := n.guests[0], n.guests[1]
 	if err := n.ports[1].Gate(); err != nil {

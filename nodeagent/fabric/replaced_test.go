@@ -177,14 +177,14 @@ func TestReplaced_KeptFramesArrive(t *testing.T) {
 	}
 	next.meet(t, peers)
 	n1.meet(t, peers)
-	w := &world{t: t, nodes: []*node{n1, next}}
+	w := &rig{t: t, nodes: []*node{n1, next}}
 	w.awaitAll()
 }
 
 // TestReplaced_SenderFramesAreHeld replaces the fabric of a sender after a committed round.
 // An uplink must hold the frames that its guest sends afterwards until the next checkpoint.
 func TestReplaced_SenderFramesAreHeld(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	o := w.nodes[0].outside(outsiderID, outside.Hold)
 	if _, err := w.cut(2, true, -1); err != nil {
 		t.Fatal(err)

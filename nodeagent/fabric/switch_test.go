@@ -13,7 +13,7 @@ import (
 )
 
 // chatter has every guest send count frames to random others. All guests send concurrently.
-func (w *world) chatter(count int) {
+func (w *rig) chatter(count int) {
 	all := w.guests()
 	var senders sync.WaitGroup
 	for _, g := range all {
@@ -52,13 +52,13 @@ func pickSize() int {
 
 func TestSwitch_NothingLostDoubledOrReordered(t *testing.T) {
 	t.Run("plaintext", func(t *testing.T) {
-		w := newWorld(t, 3, 2, 64, nil)
+		w := newRig(t, 3, 2, 64, nil)
 		w.chatter(400)
 		w.awaitAll()
 	})
 	t.Run("tls", func(t *testing.T) {
 		ca := newAuthority(t)
-		w := newWorld(t, 3, 1, 0, func(cfg *fabric.Config) { ca.withTLS(cfg, cfg.Node) })
+		w := newRig(t, 3, 1, 0, func(cfg *fabric.Config) { ca.withTLS(cfg, cfg.Node) })
 		w.chatter(400)
 		w.awaitAll()
 	})
@@ -66,7 +66,7 @@ func TestSwitch_NothingLostDoubledOrReordered(t *testing.T) {
 
 // With queues of only a few frames, senders must wait for receivers instead of losing frames.
 func TestSwitch_BackPressureInsteadOfLoss(t *testing.T) {
-	w := newWorld(t, 2, 2, 8, func(cfg *fabric.Config) {
+	w := newRig(t, 2, 2, 8, func(cfg *fabric.Config) {
 		cfg.QueueBytes, cfg.LinkBytes = 4096, 4096
 	})
 	w.chatter(500)
@@ -74,7 +74,7 @@ func TestSwitch_BackPressureInsteadOfLoss(t *testing.T) {
 }
 
 func TestSwitch_LearnsAddresses(t *testing.T) {
-	w := newWorld(t, 2, 2, 0, nil)
+	w := newRig(t, 2, 2, 0, nil)
 	a, far := w.guests()[0], w.guests()[2]
 
 	// This node has not learnt far's address, so it floods the frame.

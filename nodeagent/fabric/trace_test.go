@@ -69,7 +69,7 @@ func (n *node) follow(t *testing.T, peer int) (end func() string) {
 // The trace reports each frame once, at its sender's node, in order and with its colour. It
 // reports a guest's point between the frames that the guest sent before and after it.
 func TestTrace_ReportsFramesAndPoints(t *testing.T) {
-	w := newWorld(t, 2, 1, 0, nil)
+	w := newRig(t, 2, 1, 0, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	endA, endB := a.follow(t, b.guests[0].id), b.follow(t, a.guests[0].id)
 	a.guests[0].send(b.guests[0].id, 60)
@@ -93,7 +93,7 @@ func TestTrace_ReportsFramesAndPoints(t *testing.T) {
 }
 
 func TestTrace_Refuses(t *testing.T) {
-	w := newWorld(t, 1, 1, 0, nil)
+	w := newRig(t, 1, 1, 0, nil)
 	f := w.nodes[0].fabric
 	none := func([]fabric.Traced, uint64) error { return nil }
 	if err := f.Trace(t.Context(), "nope", "net", none); !errors.Is(err, fabric.ErrUnknownCluster) {

@@ -96,7 +96,7 @@ func outbound(sent []stamp, id int) []stamp {
 const outsiderID = 99
 
 func TestUplink_CarriesBothWays(t *testing.T) {
-	w := newWorld(t, 2, 2, 0, nil)
+	w := newRig(t, 2, 2, 0, nil)
 	o := w.nodes[0].outside(outsiderID, outside.Allow)
 	for i := range 100 {
 		for _, g := range w.guests() {
@@ -122,7 +122,7 @@ func TestUplink_CarriesBothWays(t *testing.T) {
 }
 
 func TestUplink_Drop(t *testing.T) {
-	w := newWorld(t, 1, 1, 0, nil)
+	w := newRig(t, 1, 1, 0, nil)
 	o := w.nodes[0].outside(outsiderID, outside.Drop)
 	g := w.guests()[0]
 	g.send(outsiderID, 60)
@@ -144,7 +144,7 @@ func TestUplink_Drop(t *testing.T) {
 func TestUplink_HoldsFramesUntilDurable(t *testing.T) {
 	for _, kind := range cutKinds {
 		t.Run(kind.name, func(t *testing.T) {
-			w := newWorld(t, 3, 2, 64, nil)
+			w := newRig(t, 3, 2, 64, nil)
 			o := w.nodes[1].outside(outsiderID, outside.Hold)
 			done := make(chan struct{})
 			var senders sync.WaitGroup
@@ -207,7 +207,7 @@ func TestUplink_HoldsFramesUntilDurable(t *testing.T) {
 }
 
 func TestUplink_HoldIsBounded(t *testing.T) {
-	w := newWorld(t, 1, 1, 0, func(c *fabric.Config) { c.HoldBytes = 10_000 })
+	w := newRig(t, 1, 1, 0, func(c *fabric.Config) { c.HoldBytes = 10_000 })
 	o := w.nodes[0].outside(outsiderID, outside.Hold)
 	g := w.guests()[0]
 	for range 50 {
@@ -231,7 +231,7 @@ func TestUplink_HoldIsBounded(t *testing.T) {
 // Frames from outside must not wait for a guest that takes none, because those for all other guests
 // are behind them. The guest may be on the node of the uplink or on another.
 func TestUplink_SlowGuestHoldsUpNoOther(t *testing.T) {
-	w := newWorld(t, 2, 2, 0, func(c *fabric.Config) {
+	w := newRig(t, 2, 2, 0, func(c *fabric.Config) {
 		c.QueueBytes, c.LinkBytes, c.StallTime = 64<<10, 64<<10, time.Hour
 	})
 	all := w.guests()
@@ -265,7 +265,7 @@ func TestUplink_SlowGuestHoldsUpNoOther(t *testing.T) {
 // Held frames leave only after a checkpoint. If they took all memory, no cut could record a frame, and
 // there would never be another checkpoint.
 func TestUplink_LeavesMemoryToCuts(t *testing.T) {
-	w := newWorld(t, 1, 2, 0, func(c *fabric.Config) { c.TotalBytes = 200_000 })
+	w := newRig(t, 1, 2, 0, func(c *fabric.Config) { c.TotalBytes = 200_000 })
 	n := w.nodes[0]
 	n.outside(outsiderID, outside.Hold)
 	a, b := n.guests[0], n.guests[1]
@@ -295,7 +295,7 @@ func TestUplink_LeavesMemoryToCuts(t *testing.T) {
 }
 
 func TestUplink_RefusesASecondOne(t *testing.T) {
-	w := newWorld(t, 1, 1, 0, nil)
+	w := newRig(t, 1, 1, 0, nil)
 	w.nodes[0].outside(outsiderID, outside.Allow)
 	second := &outsider{t: t, in: make(chan []byte), gone: make(chan struct{})}
 	err := w.nodes[0].fabric.AttachUplink(fabric.UplinkConfig{Cluster: clusterName, Network: "net", Device: second})

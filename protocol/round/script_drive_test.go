@@ -8,7 +8,7 @@ import (
 )
 
 // pumpLead carries out the work of the Lead until there is none.
-func (e *env) pumpLead() {
+func (e *rig) pumpLead() {
 	for e.lead != nil && e.lead.HasReady() {
 		l, r := e.lead, e.lead.Ready()
 		if r.Persist != nil {
@@ -53,7 +53,7 @@ func sends(reqs []round.Request) string {
 	return what + " to " + strings.Join(to, " ")
 }
 
-func (e *env) decide(l *round.Lead, want round.Outcome, id round.ID) {
+func (e *rig) decide(l *round.Lead, want round.Outcome, id round.ID) {
 	switch {
 	case l != e.lead && e.repository != "up":
 		return
@@ -84,7 +84,7 @@ func (e *env) decide(l *round.Lead, want round.Outcome, id round.ID) {
 }
 
 // request delivers a call to a node, and passes its result back to the Lead.
-func (e *env) request(l *round.Lead, req round.Request) {
+func (e *rig) request(l *round.Lead, req round.Request) {
 	n := e.nodes[req.To]
 	if n.member == nil || n.lost == "requests" {
 		e.result(l, round.Reply{Call: req.Call, Round: req.Round, From: req.To, Result: round.ResultUnanswered})
@@ -98,7 +98,7 @@ func (e *env) request(l *round.Lead, req round.Request) {
 	e.pump(n)
 }
 
-func (e *env) result(l *round.Lead, r round.Reply) {
+func (e *rig) result(l *round.Lead, r round.Reply) {
 	if l != e.lead || l == nil {
 		return
 	}
@@ -110,7 +110,7 @@ func (e *env) result(l *round.Lead, r round.Reply) {
 }
 
 // pump carries out the work of the Member until there is none.
-func (e *env) pump(n *scriptNode) {
+func (e *rig) pump(n *scriptNode) {
 	for n.member != nil && n.member.HasReady() {
 		r := n.member.Ready()
 		if r.Journal != nil {
@@ -144,7 +144,7 @@ func (e *env) pump(n *scriptNode) {
 }
 
 // act carries out actions in order until one hangs.
-func (e *env) act(n *scriptNode, actions []round.Action) {
+func (e *rig) act(n *scriptNode, actions []round.Action) {
 	for _, a := range actions {
 		if a.Kind == round.Abandon {
 			e.logf("%s: %s", n.name, a.Kind)
@@ -175,7 +175,7 @@ func (e *env) act(n *scriptNode, actions []round.Action) {
 	}
 }
 
-func (e *env) carryOut(n *scriptNode, a round.Action) {
+func (e *rig) carryOut(n *scriptNode, a round.Action) {
 	m, epoch := n.member, a.Round.Epoch
 	then := func(event func()) {
 		e.post(func() {

@@ -16,7 +16,7 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 //	----
 //	expected output
 //
-// separated by empty lines. Comments begin with #. env.run documents the commands.
+// separated by empty lines. Comments begin with #. rig.run documents the commands.
 func TestScripts(t *testing.T) {
 	stories, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(stories) < 12 {
@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 // play runs a story and returns it with the actual output.
 func play(t *testing.T, story string) string {
 	t.Helper()
-	e := newEnv(t)
+	e := newRig(t)
 	var out strings.Builder
 	lines := strings.Split(strings.TrimRight(story, "\n"), "\n")
 	for i := 0; i < len(lines); i++ {

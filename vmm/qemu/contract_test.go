@@ -46,7 +46,7 @@ func TestDiskContract(t *testing.T) {
 	vmmtest.RunDisks(t, rig(t, qemu.TCG, qemu.SaveXen))
 }
 
-func rig(t *testing.T, accel qemu.Accel, save qemu.SaveMethod) vmmtest.Rig {
+func rig(t *testing.T, accel qemu.Accel, save qemu.SaveMethod) vmmtest.Driver {
 	t.Helper()
 	info, err := probe.Binary(t.Context(), "", nil)
 	if err != nil {
@@ -73,7 +73,7 @@ func rig(t *testing.T, accel qemu.Accel, save qemu.SaveMethod) vmmtest.Rig {
 			Dir:  s.Dir, MemoryDir: s.MemoryDir, Incoming: s.Incoming, Save: save, Info: &info, Confine: confine,
 		}
 	}
-	return vmmtest.Rig{
+	return vmmtest.Driver{
 		MemoryDir: "/dev/shm",
 		Launch: func(ctx context.Context, s vmmtest.Spec) (vmmtest.Guest, error) {
 			m, err := qemu.Launch(ctx, config(s))

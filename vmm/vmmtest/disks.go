@@ -24,10 +24,10 @@ const (
 )
 
 // RunDisks checks that a driver fulfils the contract of vmm.DiskSnapshotter.
-func RunDisks(t *testing.T, rig Rig) {
+func RunDisks(t *testing.T, driver Driver) {
 	for _, c := range []struct {
 		name string
-		test func(*testing.T, *diskStand)
+		test func(*testing.T, *diskRig)
 	}{
 		{"content", readsOneInstant},
 		{"changes", reportsChanges},
@@ -37,21 +37,21 @@ func RunDisks(t *testing.T, rig Rig) {
 		{"reattach", removesLeftovers},
 		{"unsupported", refusesReadOnlyDisks},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.test(t, newDiskStand(t, rig)) })
+		t.Run(c.name, func(t *testing.T) { c.test(t, newDiskRig(t, driver)) })
 	}
 }
 
-// diskStand is a running guest with a disk, and a copy of the disk's content.
-type diskStand struct {
-	*stand
+// diskRig is a running guest with a disk, and a copy of the disk's content.
+type diskRig struct {
+	*subject
 	base    []byte
 	content []byte
 }
 
-func newDiskStand(t *testing.T, rig Rig) *diskStand {
+func newDiskRig(t *testing.T, driver Driver) *diskRig {
 	t.Helper()
-	b := newBench(t, rig)
-	d := &diskStand{base: make([]byte, diskSize)}
+	b := newRig(t, driver)
+	d := &diskRig{base: make([]byte, diskSize)}
 	rand.NewChaCha8([32]byte{}).Read(d.base) // never fails
 	clear(d.base[3*mib : 4*mib])
 	d.content = bytes.Clone(d.base)
@@ -59,20 +59,20 @@ func newDiskStand(t *testing.T, rig Rig) *diskStand {
 	b.must(t, os.WriteFile(base, d.base, 0o600))
 	spec := b.spec(t, "disks", false)
 	spec.Disks = []Disk{{Name: diskName, Base: base}, {Name: fixedName, Base: base, ReadOnly: true}}
-	d.stand = b.launchSpec(t, spec)
+	d.subject = b.launchSpec(t, spec)
 	d.cont(t)
 	return d
 }
 
 // write fills a part of the disk with a byte.
-func (d *diskStand) write(t *testing.T, value byte, off, size int64) {
+func (d *diskRig) write(t *testing.T, value byte, off, size int64) {
 	t.Helper()
 	d.b.must(t, d.WriteDisk(d.b.ctx, diskName, value, extent.Extent{Off: off, Len: size}))
 	copy(d.content[off:], bytes.Repeat([]byte{value}, int(size)))
 }
 
 // prepare prepares a snapshot of the disk with a scratch file of at most limit bytes.
-func (d *diskStand) prepare(t *testing.T, limit int64) vmm.DiskSnapshot {
+func (d *diskRig) prepare(t *testing.T, limit int64) vmm.DiskSnapshot {
 	t.Helper()
 	s, err := d.snapshot(t, diskName, limit)
 	d.b.must(t, err)
@@ -80,7 +80,7 @@ func (d *diskStand) prepare(t *testing.T, limit int64) vmm.DiskSnapshot {
 	return s
 }
 
-func (d *diskStand) snapshot(t *testing.T, disk string, limit int64) (vmm.DiskSnapshot, error) {
+func (d *diskRig) snapshot(t *testing.T, disk string, limit int64) (vmm.DiskSnapshot, error) {
 	t.Helper()
 	scratch, err := os.CreateTemp(d.b.dir, "scratch-")
 	d.b.must(t, err)
@@ -90,7 +90,7 @@ func (d *diskStand) snapshot(t *testing.T, disk string, limit int64) (vmm.DiskSn
 }
 
 // fix fixes the instant of s and returns the content of the disk at that instant.
-func (d *diskStand) fix(t *testing.T, s vmm.DiskSnapshot) []byte {
+func (d *diskRig) fix(t *testing.T, s vmm.DiskSnapshot) []byte {
 	t.Helper()
 	d.stop(t)
 	d.b.must(t, s.Fix(d.b.ctx))
@@ -98,7 +98,7 @@ func (d *diskStand) fix(t *testing.T, s vmm.DiskSnapshot) []byte {
 	return bytes.Clone(d.content)
 }
 
-func (d *diskStand) open(t *testing.T, s vmm.DiskSnapshot) vmm.DiskExtents {
+func (d *diskRig) open(t *testing.T, s vmm.DiskSnapshot) vmm.DiskExtents {
 	t.Helper()
 	e, err := s.Open(d.b.ctx)
 	d.b.must(t, err)
@@ -115,7 +115,7 @@ func (d *diskStand) open(t *testing.T, s vmm.DiskSnapshot) vmm.DiskExtents {
 }
 
 // wantContent reads the whole snapshot and compares it with want.
-func (d *diskStand) wantContent(t *testing.T, s vmm.DiskSnapshot, want []byte) {
+func (d *diskRig) wantContent(t *testing.T, s vmm.DiskSnapshot, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
 	if n, err := s.ReadAt(got, 0); n != len(want) {
@@ -153,7 +153,7 @@ func wantSame(t *testing.T, a, b []byte, outside extent.Set, what string) {
 	}
 }
 
-func (d *diskStand) wantNothingLeft(t *testing.T) {
+func (d *diskRig) wantNothingLeft(t *testing.T) {
 	t.Helper()
 	left, err := d.Leftovers(d.b.ctx)
 	d.b.must(t, err)
@@ -163,7 +163,7 @@ func (d *diskStand) wantNothingLeft(t *testing.T) {
 }
 
 // readsOneInstant reads a snapshot while the guest writes to the disk.
-func readsOneInstant(t *testing.T, d *diskStand) {
+func readsOneInstant(t *testing.T, d *diskRig) {
 	d.write(t, 1, 0, mib)
 	d.write(t, 2, diskSize-512, 512)
 	s := d.prepare(t, 64*mib)
@@ -200,7 +200,7 @@ func readsOneInstant(t *testing.T, d *diskStand) {
 }
 
 // reportsChanges checks the changes that snapshots report, some of which are kept.
-func reportsChanges(t *testing.T, d *diskStand) {
+func reportsChanges(t *testing.T, d *diskRig) {
 	kept := bytes.Clone(d.content)
 	known := false
 	for i := range int64(6) {
@@ -235,7 +235,7 @@ func reportsChanges(t *testing.T, d *diskStand) {
 
 // reportsNewParts opens a snapshot while the guest writes to parts of the disk that its topmost image
 // did not hold. The previous snapshot has no data for them, so they must count as changed.
-func reportsNewParts(t *testing.T, d *diskStand) {
+func reportsNewParts(t *testing.T, d *diskRig) {
 	first := d.prepare(t, 64*mib)
 	d.fix(t, first)
 	held := d.open(t, first).Own
@@ -262,7 +262,7 @@ func reportsNewParts(t *testing.T, d *diskStand) {
 }
 
 // givesUpForTheGuest fills the scratch file. The guest's writes must succeed.
-func givesUpForTheGuest(t *testing.T, d *diskStand) {
+func givesUpForTheGuest(t *testing.T, d *diskRig) {
 	s := d.prepare(t, mib)
 	d.fix(t, s)
 	d.open(t, s)
@@ -283,7 +283,7 @@ func givesUpForTheGuest(t *testing.T, d *diskStand) {
 	d.wantContent(t, next, then)
 }
 
-func fixesOnlyStoppedGuests(t *testing.T, d *diskStand) {
+func fixesOnlyStoppedGuests(t *testing.T, d *diskRig) {
 	s := d.prepare(t, 64*mib)
 	if err := s.Fix(d.b.ctx); !errors.Is(err, vmm.ErrNotStopped) {
 		t.Errorf("fix the instant of a running guest: %v, want ErrNotStopped", err)
@@ -296,7 +296,7 @@ func fixesOnlyStoppedGuests(t *testing.T, d *diskStand) {
 }
 
 // removesLeftovers checks that the end of an agent during a snapshot does not harm the guest.
-func removesLeftovers(t *testing.T, d *diskStand) {
+func removesLeftovers(t *testing.T, d *diskRig) {
 	s := d.prepare(t, 64*mib)
 	d.fix(t, s)
 	d.open(t, s)
@@ -319,7 +319,7 @@ func removesLeftovers(t *testing.T, d *diskStand) {
 	d.wantContent(t, next, then)
 }
 
-func refusesReadOnlyDisks(t *testing.T, d *diskStand) {
+func refusesReadOnlyDisks(t *testing.T, d *diskRig) {
 	if s, err := d.snapshot(t, fixedName, mib); !errors.Is(err, vmm.ErrUnsupported) {
 		if err == nil {
 			s.Close(d.b.ctx)

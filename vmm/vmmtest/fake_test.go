@@ -18,7 +18,7 @@ func TestContract_Fake(t *testing.T) { Run(t, fakeRig(t)) }
 
 func TestDiskContract_Fake(t *testing.T) { RunDisks(t, fakeRig(t)) }
 
-func fakeRig(t *testing.T) Rig {
+func fakeRig(t *testing.T) Driver {
 	launch := func(s Spec) (*Fake, error) {
 		if err := os.Mkdir(s.Dir, 0o700); err != nil {
 			return nil, err
@@ -33,7 +33,7 @@ func fakeRig(t *testing.T) Rig {
 			Disks:       s.Disks,
 		})
 	}
-	return Rig{
+	return Driver{
 		MemoryDir: t.TempDir(),
 		Launch: func(_ context.Context, s Spec) (Guest, error) {
 			f, err := launch(s)

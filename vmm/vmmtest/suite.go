@@ -28,20 +28,20 @@ const (
 )
 
 // Run checks that a driver fulfils the contract of vmm.Machine.
-func Run(t *testing.T, rig Rig) {
-	t.Run("life", func(t *testing.T) { testLife(t, rig) })
-	t.Run("crash", func(t *testing.T) { testCrash(t, rig) })
-	t.Run("broken_launch", func(t *testing.T) { testBrokenLaunch(t, rig) })
+func Run(t *testing.T, driver Driver) {
+	t.Run("life", func(t *testing.T) { testLife(t, driver) })
+	t.Run("crash", func(t *testing.T) { testCrash(t, driver) })
+	t.Run("broken_launch", func(t *testing.T) { testBrokenLaunch(t, driver) })
 }
 
 // testLife follows one guest from its launch to its last restart. Its steps depend on
 // each other, to save time: where KVM is nested, a guest takes seconds to start.
-func testLife(t *testing.T, rig Rig) {
-	b := newBench(t, rig)
+func testLife(t *testing.T, driver Driver) {
+	b := newRig(t, driver)
 	g := b.launch(t, "first", false)
 	steps := []struct {
 		name string
-		step func(*testing.T, *bench, *stand)
+		step func(*testing.T, *rig, *subject)
 	}{
 		{"launched_stopped", launchedStopped},
 		{"locate", locates},
@@ -61,7 +61,7 @@ func testLife(t *testing.T, rig Rig) {
 	}
 }
 
-func launchedStopped(t *testing.T, b *bench, g *stand) {
+func launchedStopped(t *testing.T, b *rig, g *subject) {
 	g.wantStatus(t, vmm.StatusPaused)
 	if name := g.Name(); name != "first" {
 		t.Errorf("name %q, want first", name)
@@ -82,7 +82,7 @@ func launchedStopped(t *testing.T, b *bench, g *stand) {
 }
 
 // locates translates the addresses of the program's counter and ring.
-func locates(t *testing.T, b *bench, g *stand) {
+func locates(t *testing.T, b *rig, g *subject) {
 	l, ok := g.Machine.(vmm.Locator)
 	if !ok {
 		t.Fatal("the machine does not implement vmm.Locator")
@@ -102,7 +102,7 @@ func locates(t *testing.T, b *bench, g *stand) {
 	}
 }
 
-func continues(t *testing.T, b *bench, g *stand) {
+func continues(t *testing.T, b *rig, g *subject) {
 	g.cont(t)
 	g.cont(t)
 	g.wantStatus(t, vmm.StatusRunning)
@@ -113,7 +113,7 @@ func continues(t *testing.T, b *bench, g *stand) {
 	g.progress(t)
 }
 
-func stops(t *testing.T, b *bench, g *stand) {
+func stops(t *testing.T, b *rig, g *subject) {
 	g.stop(t)
 	g.wantStatus(t, vmm.StatusPaused)
 	ram, console := g.digest(t), g.console(t)
@@ -131,7 +131,7 @@ func stops(t *testing.T, b *bench, g *stand) {
 	g.progress(t)
 }
 
-func saves(t *testing.T, b *bench, g *stand) {
+func saves(t *testing.T, b *rig, g *subject) {
 	g.stop(t)
 	before := g.counter(t)
 	var sizes [2]int
@@ -157,7 +157,7 @@ func saves(t *testing.T, b *bench, g *stand) {
 
 // answersFrames checks that a running guest answers all frames in order. It also checks
 // that no frame is lost if the guest is stopped once its socket is empty.
-func answersFrames(t *testing.T, b *bench, g *stand) {
+func answersFrames(t *testing.T, b *rig, g *subject) {
 	w := g.wire
 	b.must(t, w.send(sequence(1, 30)...))
 	b.must(t, w.expect(sequence(1, 30)...))
@@ -174,7 +174,7 @@ func answersFrames(t *testing.T, b *bench, g *stand) {
 
 // keepsFrames checks that the guest answers frames that arrive while it is stopped, but
 // only after Continue.
-func keepsFrames(t *testing.T, b *bench, g *stand) {
+func keepsFrames(t *testing.T, b *rig, g *subject) {
 	g.stop(t)
 	b.must(t, g.wire.send(sequence(101, 105)...))
 	b.must(t, g.wire.silent(quiet))
@@ -184,7 +184,7 @@ func keepsFrames(t *testing.T, b *bench, g *stand) {
 
 // reattaches checks that a second handle can do everything after the first one was
 // detached, and that it gets the network card's files back from the machine.
-func reattaches(t *testing.T, b *bench, g *stand) {
+func reattaches(t *testing.T, b *rig, g *subject) {
 	b.must(t, g.Detach())
 	b.must(t, g.Detach())
 	if err := g.Stop(b.ctx); !errors.Is(err, vmm.ErrDetached) {
@@ -219,7 +219,7 @@ func reattaches(t *testing.T, b *bench, g *stand) {
 }
 
 // survivesCancel checks that the machine still works after a call was cancelled.
-func survivesCancel(t *testing.T, b *bench, g *stand) {
+func survivesCancel(t *testing.T, b *rig, g *subject) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	cancel()
 	if err := g.Stop(ctx); !errors.Is(err, context.Canceled) {
@@ -231,7 +231,7 @@ func survivesCancel(t *testing.T, b *bench, g *stand) {
 
 // restarts checks that a restored guest continues with the next step. It restores one
 // checkpoint twice, and also takes and restores a checkpoint of a restored guest.
-func restarts(t *testing.T, b *bench, g *stand) {
+func restarts(t *testing.T, b *rig, g *subject) {
 	g.stop(t)
 	cp := b.checkpoint(t, g)
 	g.cont(t)
@@ -258,8 +258,8 @@ func restarts(t *testing.T, b *bench, g *stand) {
 	rollback.kill(t)
 }
 
-func testCrash(t *testing.T, rig Rig) {
-	b := newBench(t, rig)
+func testCrash(t *testing.T, driver Driver) {
+	b := newRig(t, driver)
 	g := b.launch(t, "crash", false)
 	g.cont(t)
 	select {
@@ -267,7 +267,7 @@ func testCrash(t *testing.T, rig Rig) {
 		t.Fatal("Exited was closed before the crash")
 	default:
 	}
-	b.must(t, rig.Crash(g.Guest))
+	b.must(t, driver.Crash(g.Guest))
 	select {
 	case <-g.Exited():
 	case <-time.After(budget):
@@ -283,10 +283,10 @@ func testCrash(t *testing.T, rig Rig) {
 	g.kill(t)
 }
 
-func testBrokenLaunch(t *testing.T, rig Rig) {
-	b := newBench(t, rig)
+func testBrokenLaunch(t *testing.T, driver Driver) {
+	b := newRig(t, driver)
 	spec := b.spec(t, "broken", false)
-	if err := rig.LaunchBroken(b.ctx, spec); err == nil {
+	if err := driver.LaunchBroken(b.ctx, spec); err == nil {
 		t.Fatal("a broken launch reported no error")
 	} else {
 		t.Log(err)

@@ -29,9 +29,9 @@ import (
 
 const (
 	pageBytes = 4096
-	// benchDiskBytes is the size of the disk of a bench's guest.
-	benchDiskBytes = 8 << 20
-	// givenAt is the address of the memory that the specification of a bench's guests excludes.
+	// rigDiskBytes is the size of the disk of a rig's guest.
+	rigDiskBytes = 8 << 20
+	// givenAt is the address of the memory that the specification of a rig's guests excludes.
 	givenAt = 0xc00000
 )
 
@@ -170,9 +170,9 @@ func (m *fakeMachine) Memory() []vmm.Memory {
 	return blocks
 }
 
-// bench is an agent with a real journal, repository, fabric and watchdog, and a released cluster c
+// rig is an agent with a real journal, repository, fabric and watchdog, and a released cluster c
 // of fake machines.
-type bench struct {
+type rig struct {
 	t        *testing.T
 	agent    *Agent
 	cluster  *guest.Cluster
@@ -182,7 +182,7 @@ type bench struct {
 	disk     *hangingDisk // the file system of the repository
 }
 
-func newBench(t *testing.T, guests int) *bench {
+func newRig(t *testing.T, guests int) *rig {
 	t.Helper()
 	dir := t.TempDir()
 	must := func(err error) {
@@ -220,7 +220,7 @@ func newBench(t *testing.T, guests int) *bench {
 	ran := make(chan error, 1)
 	go func() { ran <- inside.Run(ctx) }()
 
-	b := &bench{t: t, agent: a, fence: &api.Fence{Token: 1, Store: 1}, disk: disk}
+	b := &rig{t: t, agent: a, fence: &api.Fence{Token: 1, Store: 1}, disk: disk}
 	b.cluster, err = a.host.Fence(t.Context(), "c", b.fence)
 	must(err)
 	c := b.cluster
@@ -231,7 +231,7 @@ func newBench(t *testing.T, guests int) *bench {
 		m := &fakeMachine{dir: a.host.Dir("c", name), tool: make(chan net.Conn)}
 		must(os.MkdirAll(m.dir, 0o700))
 		base := filepath.Join(dir, "disk-of-"+name)
-		must(os.WriteFile(base, bytes.Repeat([]byte("base"), benchDiskBytes/4), 0o600))
+		must(os.WriteFile(base, bytes.Repeat([]byte("base"), rigDiskBytes/4), 0o600))
 		m.Fake, err = vmmtest.NewFake(vmmtest.FakeConfig{
 			Name: name, MemoryPath: filepath.Join(m.dir, "ram"), MemoryBytes: vmmtest.ProgramMemory, ConsolePath: m.ConsolePath(),
 			Disks: []vmmtest.Disk{{Name: "data", Base: base}},
@@ -275,12 +275,12 @@ func newBench(t *testing.T, guests int) *bench {
 	return b
 }
 
-func (b *bench) round(epoch uint64) *api.Round {
+func (b *rig) round(epoch uint64) *api.Round {
 	return &api.Round{Fence: b.fence, Cluster: "c", Epoch: epoch}
 }
 
 // cut prepares a round, which must succeed, and returns the result of its cut.
-func (b *bench) cut(epoch uint64, budget time.Duration) error {
+func (b *rig) cut(epoch uint64, budget time.Duration) error {
 	b.t.Helper()
 	_, err := b.agent.PrepareRound(b.t.Context(), &api.PrepareRoundRequest{
 		Round: b.round(epoch), Nodes: []string{"n1"}, PauseBudgetMs: uint64(budget.Milliseconds()),
@@ -292,7 +292,7 @@ func (b *bench) cut(epoch uint64, budget time.Duration) error {
 	return err
 }
 
-func (b *bench) finish(epoch uint64, committed bool) {
+func (b *rig) finish(epoch uint64, committed bool) {
 	b.t.Helper()
 	if err := b.agent.FinishRound(b.t.Context(), &api.FinishRoundRequest{Round: b.round(epoch), Committed: committed}); err != nil {
 		b.t.Fatalf("finish: %v", err)
@@ -300,7 +300,7 @@ func (b *bench) finish(epoch uint64, committed bool) {
 }
 
 // checkpoint runs a complete round, which must succeed.
-func (b *bench) checkpoint(epoch uint64) *api.NodeImage {
+func (b *rig) checkpoint(epoch uint64) *api.NodeImage {
 	b.t.Helper()
 	if err := b.cut(epoch, stepBudget); err != nil {
 		b.t.Fatalf("cut: %v", err)
@@ -313,7 +313,7 @@ func (b *bench) checkpoint(epoch uint64) *api.NodeImage {
 	return image
 }
 
-func (b *bench) persist(epoch uint64) (image *api.NodeImage, err error) {
+func (b *rig) persist(epoch uint64) (image *api.NodeImage, err error) {
 	err = b.agent.PersistRound(b.t.Context(), &api.PersistRoundRequest{Round: b.round(epoch)}, func(u *api.PersistRoundUpdate) error {
 		image = u.Image
 		return nil
@@ -321,12 +321,12 @@ func (b *bench) persist(epoch uint64) (image *api.NodeImage, err error) {
 	return image, err
 }
 
-func (b *bench) await(what string, is func() bool) {
+func (b *rig) await(what string, is func() bool) {
 	b.t.Helper()
 	waittest.Until(b.t, stepBudget, what, is)
 }
 
-func (b *bench) status(i int) vmm.Status {
+func (b *rig) status(i int) vmm.Status {
 	b.t.Helper()
 	s, err := b.machines[i].Status(context.Background())
 	if err != nil {
@@ -336,7 +336,7 @@ func (b *bench) status(i int) vmm.Status {
 }
 
 // allRun waits until every guest is running.
-func (b *bench) allRun() {
+func (b *rig) allRun() {
 	b.t.Helper()
 	for i, m := range b.machines {
 		b.await("guest "+m.Name()+" to run", func() bool { return b.status(i) == vmm.StatusRunning })
@@ -344,7 +344,7 @@ func (b *bench) allRun() {
 }
 
 // nothingCopied waits until the memory of all copies is free again.
-func (b *bench) nothingCopied() {
+func (b *rig) nothingCopied() {
 	b.t.Helper()
 	b.await("the memory of all copies to be free again", func() bool { return b.agent.rounds.Budget.Free() == b.agent.cfg.CaptureBytes })
 }

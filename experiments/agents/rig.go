@@ -34,9 +34,9 @@ const (
 // nodes holds the node of each guest of the cluster.
 var nodes = map[string]string{guests.Name(2): "n1", guests.Name(3): "n2"}
 
-// bench is a lab with one cluster of two guests, which send numbered datagrams to each other and to
+// rig is a lab with one cluster of two guests, which send numbered datagrams to each other and to
 // a receiver outside the cluster. Datagrams to the outside are held until a checkpoint is durable.
-type bench struct {
+type rig struct {
 	*labrun.Scratch
 	builds  string // directory of binaries
 	points  string // directory in which running processes look for failpoints
@@ -45,11 +45,11 @@ type bench struct {
 	note    func(string, ...any)
 }
 
-// newBench starts a lab and its guests. It first makes the builds that the endings in cells need, so
+// newRig starts a lab and its guests. It first makes the builds that the endings in cells need, so
 // that the compiler does not disturb the guests.
-func newBench(ctx context.Context, o options, cells []cell, note func(string, ...any), complaints io.Writer) (_ *bench, err error) {
+func newRig(ctx context.Context, o options, cells []cell, note func(string, ...any), complaints io.Writer) (_ *rig, err error) {
 	note("building fermata")
-	b := &bench{builds: o.builds, note: note}
+	b := &rig{builds: o.builds, note: note}
 	for _, c := range append(cells, cell{ending: ending{build: buildFirst}}) {
 		if err := c.ending.build.make(ctx, b.builds); err != nil {
 			return nil, err
@@ -80,7 +80,7 @@ func newBench(ctx context.Context, o options, cells []cell, note func(string, ..
 }
 
 // close ends the lab. If err is not nil, it first prints the logs.
-func (b *bench) close(ctx context.Context, err error) error {
+func (b *rig) close(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() == nil {
 		b.note("%s", b.Logs())
 	}
@@ -92,7 +92,7 @@ func (b *bench) close(ctx context.Context, err error) error {
 }
 
 // bring starts the guests and the outsider. It returns when all of them send.
-func (b *bench) bring(ctx context.Context, o options, complaints io.Writer) error {
+func (b *rig) bring(ctx context.Context, o options, complaints io.Writer) error {
 	app := guests.Cluster{Count: 1 + len(nodes), Work: guests.RunCanary, Tick: tick,
 		Canary: guests.Canary{Rate: o.rate, SizeBytes: 200, Wires: guests.AllWires}}
 	if err := app.Validate(); err != nil {
@@ -146,12 +146,12 @@ func placement() (flags []string) {
 }
 
 // consolePath returns the file with a guest's console. Reading it needs no agent.
-func (b *bench) consolePath(guest string) string {
+func (b *rig) consolePath(guest string) string {
 	return filepath.Join(b.Dir, "nodes", nodes[guest], "state", "guests", clusterName+"."+guest, "console.log")
 }
 
 // consoles returns the consoles of all guests, and the report of the outsider.
-func (b *bench) consoles() (map[string][]byte, error) {
+func (b *rig) consoles() (map[string][]byte, error) {
 	all := map[string][]byte{guests.Name(outsider): b.outside.Report()}
 	for guest := range nodes {
 		console, err := os.ReadFile(b.consolePath(guest))
@@ -163,17 +163,17 @@ func (b *bench) consoles() (map[string][]byte, error) {
 	return all, nil
 }
 
-func (b *bench) checkpoint(ctx context.Context) error {
+func (b *rig) checkpoint(ctx context.Context) error {
 	return b.Command(ctx, io.Discard, nil, commandCheckpoint, clusterName, "--mode", "live")
 }
 
-func (b *bench) rollback(ctx context.Context) error {
+func (b *rig) rollback(ctx context.Context) error {
 	return b.Command(ctx, io.Discard, nil, append([]string{commandRollback, clusterName}, placement()...)...)
 }
 
 // install makes agents run a build from their next start on. If the node whose agent ends is already
 // running that binary, install goes back to the first build.
-func (b *bench) install(next build, running os.FileInfo) error {
+func (b *rig) install(next build, running os.FileInfo) error {
 	if next == buildSame {
 		return nil
 	}
@@ -192,10 +192,10 @@ func (b *bench) install(next build, running os.FileInfo) error {
 
 // installed returns the path of the binary that agents run. It is a file of its own, because a
 // process knows its binary by the path without symbolic links.
-func (b *bench) installed() string { return filepath.Join(b.builds, "fermata") }
+func (b *rig) installed() string { return filepath.Join(b.builds, "fermata") }
 
 // plane returns the process of a node's data plane, and the binary that it runs.
-func (b *bench) plane(node string) (pid int, binary os.FileInfo, err error) {
+func (b *rig) plane(node string) (pid int, binary os.FileInfo, err error) {
 	if pid, err = b.DataPlanePID(node); err == nil {
 		binary, err = os.Stat(fmt.Sprintf("/proc/%d/exe", pid))
 	}
@@ -211,7 +211,7 @@ type outcome struct {
 }
 
 // try ends one agent and waits until the next one serves.
-func (b *bench) try(ctx context.Context, c cell) (o outcome, err error) {
+func (b *rig) try(ctx context.Context, c cell) (o outcome, err error) {
 	node := []string{"n1", "n2"}[b.endings%2]
 	undone := b.endings/2%2 == 1
 	b.endings++
@@ -257,7 +257,7 @@ func (b *bench) try(ctx context.Context, c cell) (o outcome, err error) {
 
 // replaceAgent ends the agent of a node in the phase of c, and returns when the next agent serves and
 // all guests run. completed reports whether the interrupted command succeeded all the same.
-func (b *bench) replaceAgent(ctx context.Context, c cell, node string) (completed bool, err error) {
+func (b *rig) replaceAgent(ctx context.Context, c cell, node string) (completed bool, err error) {
 	pid, err := b.AgentPID(node)
 	if err != nil {
 		return false, err
@@ -290,7 +290,7 @@ func (b *bench) replaceAgent(ctx context.Context, c cell, node string) (complete
 }
 
 // repeat repeats a command until it succeeds.
-func (b *bench) repeat(ctx context.Context, command func(context.Context) error) error {
+func (b *rig) repeat(ctx context.Context, command func(context.Context) error) error {
 	var last error
 	err := labrun.Poll(ctx, stepBudget, "the next command to succeed", func() (bool, error) {
 		last = command(ctx)
@@ -303,7 +303,7 @@ func (b *bench) repeat(ctx context.Context, command func(context.Context) error)
 }
 
 // watch calls disturb, and returns the pulse of the guests meanwhile.
-func (b *bench) watch(ctx context.Context, disturb func() error) (worst pulse, err error) {
+func (b *rig) watch(ctx context.Context, disturb func() error) (worst pulse, err error) {
 	for guest := range nodes {
 		end, err := listen(b.consolePath(guest))
 		if err != nil {
@@ -331,7 +331,7 @@ func (c counts) minus(d counts) counts {
 
 // count adds up the next status that each canary prints. It then takes a checkpoint, so that no
 // rollback undoes what it has counted.
-func (b *bench) count(ctx context.Context) (sum counts, err error) {
+func (b *rig) count(ctx context.Context) (sum counts, err error) {
 	seen := map[string]int{}
 	err = labrun.Poll(ctx, stepBudget, "a status of all canaries", func() (bool, error) {
 		all, err := b.consoles()
@@ -370,7 +370,7 @@ func (b *bench) count(ctx context.Context) (sum counts, err error) {
 }
 
 // finish ends the traffic and returns the exact counts of all canaries.
-func (b *bench) finish(ctx context.Context) (s guests.Summary, err error) {
+func (b *rig) finish(ctx context.Context) (s guests.Summary, err error) {
 	if err := b.outside.StopSending(); err != nil {
 		return s, err
 	}

@@ -12,8 +12,8 @@ import (
 	"fermata/protocol/round"
 )
 
-// env is a cluster in which only the commands of a story make anything happen.
-type env struct {
+// rig is a cluster in which only the commands of a story make anything happen.
+type rig struct {
 	t   *testing.T
 	log []string
 
@@ -42,11 +42,11 @@ type scriptNode struct {
 	open    []round.Request           // requests without an answer
 }
 
-func newEnv(t *testing.T) *env {
-	return &env{t: t, repository: "up", outcomes: make(map[round.Epoch]round.Outcome), nodes: make(map[round.NodeID]*scriptNode)}
+func newRig(t *testing.T) *rig {
+	return &rig{t: t, repository: "up", outcomes: make(map[round.Epoch]round.Outcome), nodes: make(map[round.NodeID]*scriptNode)}
 }
 
-func (e *env) logf(format string, args ...any) { e.log = append(e.log, fmt.Sprintf(format, args...)) }
+func (e *rig) logf(format string, args ...any) { e.log = append(e.log, fmt.Sprintf(format, args...)) }
 
 // run carries out one command:
 //
@@ -63,7 +63,7 @@ func (e *env) logf(format string, args ...any) { e.log = append(e.log, fmt.Sprin
 //	break NODE                 break a link of the node
 //	send CALL epoch=N token=N to=NODE [outcome=O]    send a stray request
 //	status                     print the state of the Lead, the nodes and the repository
-func (e *env) run(words []string) string {
+func (e *rig) run(words []string) string {
 	e.log = nil
 	args := make(map[string]string)
 	var plain []string
@@ -81,7 +81,7 @@ func (e *env) run(words []string) string {
 	return strings.Join(e.log, "\n") + "\n"
 }
 
-func (e *env) command(name string, plain []string, args map[string]string) {
+func (e *rig) command(name string, plain []string, args map[string]string) {
 	switch name {
 	case "nodes":
 		for _, p := range plain {
@@ -130,7 +130,7 @@ func (e *env) command(name string, plain []string, args map[string]string) {
 	}
 }
 
-func (e *env) options(args map[string]string) round.Options {
+func (e *rig) options(args map[string]string) round.Options {
 	o := round.Options{
 		PauseBudget: time.Duration(e.number(args, "budget", 5)) * time.Second,
 		Cut:         round.CutBarrier, SkewBudget: time.Duration(e.number(args, "skew", 2)) * time.Second,
@@ -145,7 +145,7 @@ func (e *env) options(args map[string]string) round.Options {
 
 var scriptBudgets = round.Budgets{Prepare: 10, Cut: 10, Persist: 10, Decide: 10, Finish: 10}
 
-func (e *env) nodeCommand(name string, plain []string) {
+func (e *rig) nodeCommand(name string, plain []string) {
 	if name == "crash" && plain[0] == "lead" {
 		e.lead = nil
 		return
@@ -197,7 +197,7 @@ func actionKind(t *testing.T, name string) round.ActionKind {
 	return round.ActionNone
 }
 
-func (e *env) tick(who string, count int) {
+func (e *rig) tick(who string, count int) {
 	for range count {
 		if who == "lead" {
 			e.lead.Tick()
@@ -211,7 +211,7 @@ func (e *env) tick(who string, count int) {
 	}
 }
 
-func (e *env) stabilize() {
+func (e *rig) stabilize() {
 	for len(e.mail) > 0 {
 		next := e.mail[0]
 		e.mail = e.mail[1:]
@@ -219,10 +219,10 @@ func (e *env) stabilize() {
 	}
 }
 
-func (e *env) post(do func()) { e.mail = append(e.mail, do) }
+func (e *rig) post(do func()) { e.mail = append(e.mail, do) }
 
 // stray delivers a request that no Lead of the story has sent.
-func (e *env) stray(call string, args map[string]string) {
+func (e *rig) stray(call string, args map[string]string) {
 	req := round.Request{
 		Round: round.ID{Cluster: "c", Epoch: round.Epoch(e.number(args, "epoch", 1))},
 		Token: round.Token(e.number(args, "token", 1)), To: round.NodeID(args["to"]),
@@ -246,7 +246,7 @@ func (e *env) stray(call string, args map[string]string) {
 	e.stabilize()
 }
 
-func (e *env) status() {
+func (e *rig) status() {
 	if e.lead != nil {
 		e.logf("lead: %s", e.lead.Phase())
 	}
@@ -270,20 +270,20 @@ func (e *env) status() {
 	e.logf("repository: [%s]", strings.Join(committed, " "))
 }
 
-func (e *env) number(args map[string]string, key string, otherwise int) int {
+func (e *rig) number(args map[string]string, key string, otherwise int) int {
 	if v, ok := args[key]; ok {
 		return e.atoi(v)
 	}
 	return otherwise
 }
 
-func (e *env) atoi(s string) int {
+func (e *rig) atoi(s string) int {
 	n, err := strconv.Atoi(s)
 	e.must(err)
 	return n
 }
 
-func (e *env) must(err error) {
+func (e *rig) must(err error) {
 	e.t.Helper()
 	if err != nil {
 		e.t.Fatal(err)

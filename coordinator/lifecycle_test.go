@@ -21,7 +21,7 @@ const (
 )
 
 func TestStart_MakesAndReleasesGuestsOnAllNodes(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b", "c")
 	c.wantState("web", stopped, "")
@@ -80,7 +80,7 @@ func TestStart_FailureLeavesNothing(t *testing.T) {
 		{"clean-up before refused", coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "stuck"), fault.Internal, []string{"destroy-guests", "node n2", "stuck"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newLab(t, "n1", "n2")
+			l := newRig(t, "n1", "n2")
 			l.timeouts = quick()
 			c := l.ready(0)
 			c.create("web", "a", "b")
@@ -102,7 +102,7 @@ func TestStart_FailureLeavesNothing(t *testing.T) {
 }
 
 func TestStart_LostAnswersAreAskedAgain(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	for _, call := range []coordinatortest.Call{coordinatortest.Create, coordinatortest.Release, coordinatortest.Destroy} {
@@ -118,7 +118,7 @@ func TestStart_LostAnswersAreAskedAgain(t *testing.T) {
 }
 
 func TestStart_UndoFailsToo(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	n2 := l.agents["n2"]
@@ -138,7 +138,7 @@ func TestStart_UndoFailsToo(t *testing.T) {
 }
 
 func TestStart_CancelEndsTheGuests(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
 	arrived, never := make(chan struct{}), make(chan struct{})
@@ -156,7 +156,7 @@ func TestStart_CancelEndsTheGuests(t *testing.T) {
 }
 
 func TestStart_TooLittleMemoryTouchesNothing(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", strings.Split("abcdefghi", "")...) // 9 × 16 MiB into 2 × 64 MiB
 	_, err := c.startCluster("web")
@@ -168,7 +168,7 @@ func TestStart_TooLittleMemoryTouchesNothing(t *testing.T) {
 }
 
 func TestOperations_OneAClusterAtATime(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.create("web", "a")
 	c.create("db", "a")
@@ -191,7 +191,7 @@ func TestOperations_OneAClusterAtATime(t *testing.T) {
 }
 
 func TestStop_UnreachableNode(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	c := l.ready(0)
 	c.running("web", "a", "b")
@@ -206,7 +206,7 @@ func TestStop_UnreachableNode(t *testing.T) {
 }
 
 func TestShow_NodeThatDoesNotAnswer(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	l.timeouts = quick()
 	c := l.ready(0)
 	c.running("web", "a", "b")
@@ -225,7 +225,7 @@ func TestShow_NodeThatDoesNotAnswer(t *testing.T) {
 }
 
 func TestCreate_RefusesWhatMakesNoSense(t *testing.T) {
-	l := newLab(t)
+	l := newRig(t)
 	c := l.start(0)
 	for name, yaml := range map[string][]byte{
 		"empty":         nil,
@@ -244,7 +244,7 @@ func TestCreate_RefusesWhatMakesNoSense(t *testing.T) {
 }
 
 func TestConsole_IsForwarded(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
 	stream, err := c.Console(t.Context(), &api.ConsoleRequest{Cluster: "web", Guest: "a", Offset: 6})
@@ -268,7 +268,7 @@ func TestConsole_IsForwarded(t *testing.T) {
 // traced returns the sorted network cards that appear in a trace, after the trace has
 // ended.
 func (c *client) traced(cluster, network string) (cards []string, err error) {
-	stream, err := c.Trace(c.lab.t.Context(), &api.TraceRequest{Cluster: cluster, Network: network})
+	stream, err := c.Trace(c.rig.t.Context(), &api.TraceRequest{Cluster: cluster, Network: network})
 	for err == nil {
 		var chunk *api.TraceChunk
 		if chunk, err = stream.Recv(); errors.Is(err, io.EOF) {
@@ -283,7 +283,7 @@ func (c *client) traced(cluster, network string) (cards []string, err error) {
 }
 
 func TestTrace_CoversAllNodes(t *testing.T) {
-	l := newLab(t, "n1", "n2")
+	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
 	got, err := c.traced("web", "lan")
@@ -298,7 +298,7 @@ func TestTrace_CoversAllNodes(t *testing.T) {
 }
 
 func TestRegister(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	l.leaseTTL = time.Second
 	c := l.ready(0)
 	for name, info := range map[string]*api.NodeInfo{
@@ -334,7 +334,7 @@ func TestRegister(t *testing.T) {
 }
 
 func TestListClusters(t *testing.T) {
-	l := newLab(t, "n1")
+	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.create("db", "a")
 	c.running("web", "a", "b")
@@ -354,7 +354,7 @@ func TestListClusters(t *testing.T) {
 // If a cluster is started while nodes are still registering, for example after a power
 // failure, the start must wait for them.
 func TestStart_WaitsForNodesThatRegister(t *testing.T) {
-	l := newLab(t)
+	l := newRig(t)
 	c := l.ready(0)
 	c.create("web", "a")
 	started := make(chan error, 1)

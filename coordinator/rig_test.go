@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 // patience bounds every wait of a test, so that a regression fails instead of hanging.
 const patience = time.Minute
 
-// lab is a set of coordinators and agents with one repository.
-type lab struct {
+// rig is a set of coordinators and agents with one repository.
+type rig struct {
 	t        *testing.T
 	dir      string
 	repo     *repository.Repository
@@ -68,21 +68,21 @@ func quick() coordinator.Timeouts {
 
 const mib = 1 << 20
 
-// newLab creates a repository and agents for these nodes, each with room for four guests.
+// newRig creates a repository and agents for these nodes, each with room for four guests.
 // No coordinator is running yet.
 //
-// Tests that use newLab run in parallel, because they mostly wait.
-func newLab(t *testing.T, nodes ...string) *lab {
+// Tests that use newRig run in parallel, because they mostly wait.
+func newRig(t *testing.T, nodes ...string) *rig {
 	t.Helper()
 	t.Parallel()
-	return newLoneLab(t, nodes...)
+	return newLoneRig(t, nodes...)
 }
 
-// newLoneLab is newLab for tests that must not run in parallel.
-func newLoneLab(t *testing.T, nodes ...string) *lab {
+// newLoneRig is newRig for tests that must not run in parallel.
+func newLoneRig(t *testing.T, nodes ...string) *rig {
 	t.Helper()
 	// Socket paths are short (unix(7)), and paths from t.TempDir are not.
-	dir, err := os.MkdirTemp("", "lab")
+	dir, err := os.MkdirTemp("", "rig")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func newLoneLab(t *testing.T, nodes ...string) *lab {
 			t.Error(err)
 		}
 	})
-	l := &lab{t: t, dir: dir, disk: &coordinatortest.Disk{}, leaseTTL: 10 * time.Second, grace: time.Second, agents: map[string]*coordinatortest.Agent{}}
+	l := &rig{t: t, dir: dir, disk: &coordinatortest.Disk{}, leaseTTL: 10 * time.Second, grace: time.Second, agents: map[string]*coordinatortest.Agent{}}
 	if l.repo, err = repository.Create(t.Context(), l.repoConfig()); err != nil {
 		t.Fatal(err)
 	}
@@ -102,22 +102,22 @@ func newLoneLab(t *testing.T, nodes ...string) *lab {
 	return l
 }
 
-func (l *lab) repoDir() string { return filepath.Join(l.dir, "repository") }
-func (l *lab) repoConfig() repository.Config {
+func (l *rig) repoDir() string { return filepath.Join(l.dir, "repository") }
+func (l *rig) repoConfig() repository.Config {
 	return repository.Config{Dir: l.repoDir(), FS: l.disk}
 }
-func (l *lab) socket(i int) string  { return filepath.Join(l.dir, fmt.Sprintf("c%d.sock", i)) }
-func (l *lab) address(i int) string { return "unix:" + l.socket(i) }
-func (l *lab) logger() hclog.Logger { return testLogger(l.t) }
+func (l *rig) socket(i int) string  { return filepath.Join(l.dir, fmt.Sprintf("c%d.sock", i)) }
+func (l *rig) address(i int) string { return "unix:" + l.socket(i) }
+func (l *rig) logger() hclog.Logger { return testLogger(l.t) }
 
 // wipe discards the store and the election, but keeps the repository and the agents.
-func (l *lab) wipe() {
+func (l *rig) wipe() {
 	l.store = memstore.New(memstore.Config{})
 	l.state = l.store
 	l.election = coordinatortest.NewElection(l.store)
 }
 
-func (l *lab) addAgent(name string) {
+func (l *rig) addAgent(name string) {
 	l.t.Helper()
 	a, err := coordinatortest.New(l.t.Context(), coordinatortest.Config{
 		Name: name, Repository: l.repoConfig(), MemoryBytes: 64 * mib,
@@ -159,13 +159,13 @@ func run(t *testing.T, what string, f func(context.Context) error) (stop func())
 type client struct {
 	api.OperatorClient
 	registry api.RegistryClient
-	lab      *lab
+	rig      *rig
 	stop     func() // stops the coordinator
 }
 
 // start runs coordinator i, 0 or 1, and waits until it listens. It leads if no other
 // coordinator does.
-func (l *lab) start(i int) *client {
+func (l *rig) start(i int) *client {
 	l.t.Helper()
 	c, err := coordinator.New(coordinator.Config{
 		Listen: []string{l.address(i)}, Plaintext: true,
@@ -179,13 +179,13 @@ func (l *lab) start(i int) *client {
 	stop := run(l.t, fmt.Sprintf("coordinator %d", i), c.Run)
 	l.await("coordinator listens", func() bool { return len(c.Addresses()) == 1 })
 	cl := dial(l.t, l.address(i))
-	cl.lab, cl.stop = l, stop
+	cl.rig, cl.stop = l, stop
 	return cl
 }
 
 // standby is like start, but also waits until the coordinator takes part in the election,
 // so that it succeeds the current leader.
-func (l *lab) standby(i int) *client {
+func (l *rig) standby(i int) *client {
 	l.t.Helper()
 	c := l.start(i)
 	l.await("coordinator stands for election", func() bool { return l.election.Stands(l.address(i)) })
@@ -204,7 +204,7 @@ func dial(t *testing.T, address string) *client {
 
 // ready is like start, but also waits until the coordinator leads and all nodes have
 // registered.
-func (l *lab) ready(i int) *client {
+func (l *rig) ready(i int) *client {
 	l.t.Helper()
 	c := l.start(i)
 	c.awaitNodes()
@@ -213,16 +213,16 @@ func (l *lab) ready(i int) *client {
 
 // awaitNodes waits until the coordinator leads and all nodes have registered.
 func (c *client) awaitNodes() {
-	c.lab.t.Helper()
-	c.lab.await("the coordinator leads", func() bool {
-		_, err := c.DeleteCluster(c.lab.t.Context(), &api.DeleteClusterRequest{Name: "nobody"})
+	c.rig.t.Helper()
+	c.rig.await("the coordinator leads", func() bool {
+		_, err := c.DeleteCluster(c.rig.t.Context(), &api.DeleteClusterRequest{Name: "nobody"})
 		return fault.ClassOf(err) == fault.NotFound
 	})
-	c.lab.await("all nodes are registered", func() bool { return c.alive() == len(c.lab.agents) })
+	c.rig.await("all nodes are registered", func() bool { return c.alive() == len(c.rig.agents) })
 }
 
 func (c *client) alive() int {
-	reply, err := c.ListNodes(c.lab.t.Context(), &api.ListNodesRequest{})
+	reply, err := c.ListNodes(c.rig.t.Context(), &api.ListNodesRequest{})
 	if err != nil {
 		return -1
 	}
@@ -238,7 +238,7 @@ func (c *client) alive() int {
 // park starts an operator's call, and returns when this call has reached the node at the given
 // step. The node waits until release is closed, or forever if it is nil. ended receives the result
 // of the operator's call.
-func (l *lab) park(node string, at coordinatortest.Call, release <-chan struct{}, call func() error) (ended <-chan error) {
+func (l *rig) park(node string, at coordinatortest.Call, release <-chan struct{}, call func() error) (ended <-chan error) {
 	arrived := make(chan struct{})
 	l.agents[node].Inject(at, coordinatortest.Park(arrived, release))
 	result := make(chan error, 1)
@@ -248,7 +248,7 @@ func (l *lab) park(node string, at coordinatortest.Call, release <-chan struct{}
 }
 
 // await polls until cond holds.
-func (l *lab) await(what string, cond func() bool) {
+func (l *rig) await(what string, cond func() bool) {
 	l.t.Helper()
 	await(l.t, what, cond)
 }
@@ -269,9 +269,9 @@ func specOf(name string, guests ...string) []byte {
 }
 
 func (c *client) create(name string, guests ...string) {
-	c.lab.t.Helper()
-	if _, err := c.CreateCluster(c.lab.t.Context(), &api.CreateClusterRequest{SpecYaml: specOf(name, guests...)}); err != nil {
-		c.lab.t.Fatal(err)
+	c.rig.t.Helper()
+	if _, err := c.CreateCluster(c.rig.t.Context(), &api.CreateClusterRequest{SpecYaml: specOf(name, guests...)}); err != nil {
+		c.rig.t.Fatal(err)
 	}
 }
 
@@ -297,17 +297,17 @@ func follow(stream grpc.ServerStreamingClient[api.Event], err error) (*api.Event
 }
 
 func (c *client) startCluster(name string) (*api.Cluster, error) {
-	e, err := follow(c.StartCluster(c.lab.t.Context(), &api.StartClusterRequest{Name: name}))
+	e, err := follow(c.StartCluster(c.rig.t.Context(), &api.StartClusterRequest{Name: name}))
 	return e.GetCluster(), err
 }
 
 func (c *client) stopCluster(name string) (*api.Cluster, error) {
-	e, err := follow(c.StopCluster(c.lab.t.Context(), &api.StopClusterRequest{Name: name}))
+	e, err := follow(c.StopCluster(c.rig.t.Context(), &api.StopClusterRequest{Name: name}))
 	return e.GetCluster(), err
 }
 
 func (c *client) checkpoint(name string) (*api.Checkpoint, error) {
-	return c.checkpointCtx(c.lab.t.Context(), name)
+	return c.checkpointCtx(c.rig.t.Context(), name)
 }
 
 func (c *client) checkpointCtx(ctx context.Context, name string) (*api.Checkpoint, error) {
@@ -316,31 +316,31 @@ func (c *client) checkpointCtx(ctx context.Context, name string) (*api.Checkpoin
 }
 
 func (c *client) restart(req *api.RestartRequest) (*api.RestartReport, error) {
-	e, err := follow(c.Restart(c.lab.t.Context(), req))
+	e, err := follow(c.Restart(c.rig.t.Context(), req))
 	return e.GetRestart(), err
 }
 
 // running creates a cluster and starts it.
 func (c *client) running(name string, guests ...string) {
-	c.lab.t.Helper()
+	c.rig.t.Helper()
 	c.create(name, guests...)
 	if _, err := c.startCluster(name); err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 }
 
 // mustCheckpoint takes a checkpoint that must succeed.
 func (c *client) mustCheckpoint(name string) *api.Checkpoint {
-	c.lab.t.Helper()
+	c.rig.t.Helper()
 	done, err := c.checkpoint(name)
 	if err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	return done
 }
 
 func (c *client) state(name string) api.ClusterState {
-	got, err := c.GetCluster(c.lab.t.Context(), &api.GetClusterRequest{Name: name})
+	got, err := c.GetCluster(c.rig.t.Context(), &api.GetClusterRequest{Name: name})
 	if err != nil {
 		return api.ClusterState_CLUSTER_STATE_UNSPECIFIED
 	}
@@ -350,13 +350,13 @@ func (c *client) state(name string) api.ClusterState {
 // wantState fails the test unless the cluster is in this state and its reason contains
 // reason.
 func (c *client) wantState(name string, want api.ClusterState, reason string) {
-	c.lab.t.Helper()
-	got, err := c.GetCluster(c.lab.t.Context(), &api.GetClusterRequest{Name: name})
+	c.rig.t.Helper()
+	got, err := c.GetCluster(c.rig.t.Context(), &api.GetClusterRequest{Name: name})
 	if err != nil {
-		c.lab.t.Fatal(err)
+		c.rig.t.Fatal(err)
 	}
 	if got.GetState() != want || !strings.Contains(got.GetReason(), reason) {
-		c.lab.t.Errorf("cluster %s is %v because of %q, want %v because of %q", name, got.GetState(), got.GetReason(), want, reason)
+		c.rig.t.Errorf("cluster %s is %v because of %q, want %v because of %q", name, got.GetState(), got.GetReason(), want, reason)
 	}
 }
 
@@ -375,7 +375,7 @@ func wantFault(t *testing.T, err error, class fault.Class, texts ...string) {
 }
 
 // guests returns the cluster's guests on all nodes, as NODE/GUEST.
-func (l *lab) guests(cluster string) []string {
+func (l *rig) guests(cluster string) []string {
 	var all []string
 	for name, a := range l.agents {
 		for _, g := range a.Guests(cluster) {
@@ -386,7 +386,7 @@ func (l *lab) guests(cluster string) []string {
 	return all
 }
 
-func (l *lab) runningGuests(cluster string) int {
+func (l *rig) runningGuests(cluster string) int {
 	n := 0
 	for _, a := range l.agents {
 		n += len(a.Running(cluster))
@@ -395,13 +395,13 @@ func (l *lab) runningGuests(cluster string) int {
 }
 
 // memory returns the memory of a guest on any node.
-func (l *lab) memory(cluster, guest string) []byte {
+func (l *rig) memory(cluster, guest string) []byte {
 	l.t.Helper()
 	_, m := l.find(cluster, guest)
 	return m
 }
 
-func (l *lab) find(cluster, guest string) (*coordinatortest.Agent, []byte) {
+func (l *rig) find(cluster, guest string) (*coordinatortest.Agent, []byte) {
 	l.t.Helper()
 	for _, a := range l.agents {
 		if m := a.Memory(cluster, guest); m != nil {
@@ -413,14 +413,14 @@ func (l *lab) find(cluster, guest string) (*coordinatortest.Agent, []byte) {
 }
 
 // touch changes the first byte of a guest's memory.
-func (l *lab) touch(cluster, guest string, b byte) {
+func (l *rig) touch(cluster, guest string, b byte) {
 	l.t.Helper()
 	a, _ := l.find(cluster, guest)
 	a.Write(cluster, guest, 0, []byte{b})
 }
 
 // committed returns the epochs of a cluster that have a checkpoint.
-func (l *lab) committed(cluster string) []uint64 {
+func (l *rig) committed(cluster string) []uint64 {
 	l.t.Helper()
 	entries, err := l.repo.Checkpoints(l.t.Context(), cluster)
 	if err != nil {
