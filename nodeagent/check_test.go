@@ -103,7 +103,7 @@ func TestCheckGuests_FindsWhatCreateWouldMeet(t *testing.T) {
 		{"newer QEMU", func(r *api.CreateGuestsRequest) {
 			r.Images[0].Machine = []byte(strings.Replace(string(r.Images[0].Machine), `"qemu":"`, `"qemu":"9`, 1))
 		}, fault.Mismatch, "here the older"},
-		{"damaged description", func(r *api.CreateGuestsRequest) { r.Images[0].Machine = []byte("{") }, fault.Corrupt, "machine description"},
+		{"damaged fingerprint", func(r *api.CreateGuestsRequest) { r.Images[0].Machine = []byte("{") }, fault.Corrupt, "machine fingerprint"},
 		{"one more card", func(r *api.CreateGuestsRequest) {
 			r.Guests[0].Nics = []*api.NICSpec{{Name: "net0", Network: "lan", Mac: "02:00:00:00:00:01"}}
 		}, fault.Mismatch, "device 1"},

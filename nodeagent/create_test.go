@@ -151,7 +151,7 @@ func TestRecover_ListsWhatEnded(t *testing.T) {
 	if err := a.keeper.Recover(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	info, err := a.Describe(t.Context())
+	info, err := a.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ func (b *rig) endedGuest(name string) *api.GuestStatus {
 	b.t.Helper()
 	var found *api.GuestStatus
 	b.await("guest "+name+" to be shown as ended", func() bool {
-		info, err := b.agent.Describe(b.t.Context())
+		info, err := b.agent.Status(b.t.Context())
 		if err != nil {
 			b.t.Fatal(err)
 		}

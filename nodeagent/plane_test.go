@@ -102,11 +102,11 @@ func TestPlane_StoppedKeepsNoHeartbeatWaiting(t *testing.T) {
 		t.Fatal(err)
 	}
 	begun := time.Now()
-	if _, err := b.agent.Describe(t.Context()); err != nil {
+	if _, err := b.agent.Status(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if took := time.Since(begun); took >= registerBudget {
-		t.Errorf("Describe took %s, but the whole registration may only take %s", took, registerBudget)
+		t.Errorf("Status took %s, but the whole registration may only take %s", took, registerBudget)
 	}
 	if b.status(0) != vmm.StatusRunning {
 		t.Error("the guest is not running while the data plane is stopped")

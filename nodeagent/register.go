@@ -82,7 +82,7 @@ func (a *Agent) notRegistered(coordinator string, err error) {
 func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registerBudget)
 	defer cancel()
-	info, err := a.Describe(ctx)
+	info, err := a.Status(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -109,8 +109,8 @@ func (m *fakeMachine) Failure(context.Context) (string, error) { return "its ker
 // Trackable always fails: the machine is this process, which cannot trace itself.
 func (m *fakeMachine) Trackable(context.Context) error { return vmm.ErrUntrackable }
 
-func (m *fakeMachine) Describe(context.Context) (qemu.Description, error) {
-	return qemu.Description{}, nil
+func (m *fakeMachine) Fingerprint(context.Context) (qemu.Fingerprint, error) {
+	return qemu.Fingerprint{}, nil
 }
 
 func (m *fakeMachine) Stop(ctx context.Context) error {

@@ -26,7 +26,7 @@ func serverOptions(id *identity.Identity) []grpc.ServerOption {
 }
 
 func (s *nodeServer) Describe(ctx context.Context, _ *api.DescribeRequest) (*api.NodeInfo, error) {
-	return s.agent.Describe(ctx)
+	return s.agent.Status(ctx)
 }
 
 func (s *nodeServer) CheckGuests(req *api.CheckGuestsRequest, stream grpc.ServerStreamingServer[api.CheckGuestsUpdate]) error {

@@ -55,7 +55,7 @@ func TestStall_IsShownAndMended(t *testing.T) {
 	b := newRig(t, 2)
 	b.watched()
 	show := func() *api.GuestStatus {
-		return statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Describe(t.Context()) }, "g1")
+		return statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Status(t.Context()) }, "g1")
 	}
 	b.machines[0].noRoom.Store(true)
 	b.machines[0].write()
@@ -78,7 +78,7 @@ func TestStall_IsShownAndMended(t *testing.T) {
 func TestStall_FailureIsExplained(t *testing.T) {
 	b := newRig(t, 1)
 	b.machines[0].failed.Store(true)
-	s := statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Describe(t.Context()) }, "g1")
+	s := statusNamed(t, func() (*api.NodeInfo, error) { return b.agent.Status(t.Context()) }, "g1")
 	_, err := b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 1000})
 	if s.State != api.GuestState_GUEST_STATE_PAUSED || fault.ClassOf(err) != fault.Invalid {
 		t.Fatalf("state %v, checkpoint: %v; want paused and class invalid", s.State, err)

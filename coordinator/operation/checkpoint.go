@@ -135,7 +135,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	outcome := c.Archive.Outcome(id, record.Taken{
 		Cluster: name, Epoch: epoch, Label: c.req.GetLabel(), Request: c.req.GetRequestId(), Spec: c.cluster.Spec, Fence: c.Term.Fence().API(),
 		ChannelsRecorded: !c.req.GetDiscardChannels(), Cut: c.options.Cut,
-		Networks: c.spec.OnFabric(), Bypassed: c.spec.Bypassed(), OffFabric: c.spec.OffFabric(), Begun: c.begun,
+		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun,
 	}, skew)
 	err = c.Rounds.Run(c.Term.Context(), ctx, rounds.Job{
 		Round: id, Fence: c.Term.Fence().API(), Members: c.members,

@@ -43,7 +43,7 @@ type Taken struct {
 	ChannelsRecorded bool
 	Cut              round.Cut
 	Networks         []string // networks on the fabric
-	Bypassed         []string // networks that are bridges of the nodes
+	Unrecorded       []string // networks that are bridges of the nodes
 	OffFabric        []string // guests with networks of their own
 
 	Begun   time.Time // when the operator's request arrived
@@ -60,9 +60,9 @@ type summary struct {
 
 // networks describes the cluster's networks in a manifest.
 type networks struct {
-	Recorded  []string `json:"recorded"`             // their frames in flight are part of the checkpoint
-	Bypassed  []string `json:"bypassed,omitempty"`   // bridges of the nodes, whose frames are not part of it
-	OffFabric []string `json:"off_fabric,omitempty"` // guests with networks of their own, whose frames are not part of it
+	Recorded   []string `json:"recorded"`             // their frames in flight are part of the checkpoint
+	Unrecorded []string `json:"bypassed,omitempty"`   // bridges of the nodes, whose frames are not part of it
+	OffFabric  []string `json:"off_fabric,omitempty"` // guests with networks of their own, whose frames are not part of it
 }
 
 // Manifest returns the commit record. Only SetDurable is still to be called.
@@ -99,7 +99,7 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 	slices.SortFunc(m.Guests, func(a, b manifest.Guest) int { return cmp.Compare(a.Name, b.Name) })
 	m.Packs = sortedSet(m.Packs)
 	sum.QEMUVersion = strings.Join(sortedSet(versions), ", ")
-	nets := networks{OffFabric: t.OffFabric, Bypassed: t.Bypassed}
+	nets := networks{OffFabric: t.OffFabric, Unrecorded: t.Unrecorded}
 	if t.ChannelsRecorded {
 		nets.Recorded = t.Networks
 	}

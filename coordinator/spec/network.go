@@ -16,8 +16,8 @@ func (s *Spec) OnFabric() (names []string) {
 	return names
 }
 
-// Bypassed returns the names of the cluster's networks that are bridges of the nodes.
-func (s *Spec) Bypassed() (names []string) {
+// Unrecorded returns the names of the cluster's networks that are bridges of the nodes.
+func (s *Spec) Unrecorded() (names []string) {
 	for _, n := range s.Networks {
 		if n.Bridge != "" {
 			names = append(names, n.Name)

@@ -119,7 +119,7 @@ func TestBypass_GuestsOnABridge(t *testing.T) {
 	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1,g2=n2")
 	r.sending()
 	cp := r.checkpoint("--mode", "live")
-	if cp.Cut != "barrier" || len(cp.Bypassed) != 1 || cp.Bypassed[0] != "lan" || len(cp.OffFabric) != 2 || len(cp.Networks) != 0 {
+	if cp.Cut != "barrier" || len(cp.Unrecorded) != 1 || cp.Unrecorded[0] != "lan" || len(cp.OffFabric) != 2 || len(cp.Networks) != 0 {
 		t.Errorf("%+v: want a barrier cut that bypasses network lan", cp)
 	}
 	if totals := r.counted(); !totals.Clean() {

@@ -242,8 +242,9 @@ type checkpoint struct {
 	FramesRecorded  uint64  `json:"frames_recorded"`
 	FramesDiscarded uint64  `json:"frames_discarded"`
 
-	Networks, Bypassed []string
-	OffFabric          []string `json:"off_fabric"`
+	Networks   []string
+	Unrecorded []string `json:"bypassed"`
+	OffFabric  []string `json:"off_fabric"`
 }
 
 // checkpoint takes a checkpoint of the cluster, which must succeed.

@@ -23,8 +23,8 @@ type Machine interface {
 	vmm.DiskFlusher
 	vmm.DiskSnapshotter
 
-	// Describe returns the properties that a machine must have to restore this guest.
-	Describe(ctx context.Context) (qemu.Description, error)
+	// Fingerprint returns the properties that a machine must have to restore this guest.
+	Fingerprint(ctx context.Context) (qemu.Fingerprint, error)
 	// State returns the record by which a later agent can find the machine.
 	State() qemu.State
 	// ReadySave prepares for SaveDevices while the guest runs. It returns an error if the machine

@@ -28,7 +28,7 @@ type builder struct {
 	cluster *guest.Cluster
 	guest   *guest.Guest
 	image   *api.GuestImage    // nil for a fresh boot
-	saved   qemu.Description   // of the machine in image
+	saved   qemu.Fingerprint   // of the machine in image
 	reader  *repository.Reader // nil for a fresh boot
 	updates *reporter
 }
@@ -162,11 +162,11 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 	}
 }
 
-// savedMachine returns the description of the machine in an image.
-func savedMachine(image *api.GuestImage) (qemu.Description, error) {
-	var d qemu.Description
+// savedMachine returns the fingerprint of the machine in an image.
+func savedMachine(image *api.GuestImage) (qemu.Fingerprint, error) {
+	var d qemu.Fingerprint
 	if err := json.Unmarshal(image.Machine, &d); err != nil {
-		return d, fault.Wrap(fault.Corrupt, err, "machine description")
+		return d, fault.Wrap(fault.Corrupt, err, "machine fingerprint")
 	}
 	return d, nil
 }

@@ -26,7 +26,7 @@ const undoBudget = 30 * time.Second
 // progress, never concurrently.
 //
 // It is idempotent: it does not touch guests that the same incarnation of the cluster already has.
-// On error it removes everything that it has created. Describe lists guests that could not be
+// On error it removes everything that it has created. Status lists guests that could not be
 // removed; Destroy removes them.
 func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) (err error) {
 	if err := checkCreate(req); err != nil {

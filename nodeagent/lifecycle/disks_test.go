@@ -287,7 +287,7 @@ func TestDiskOf_ErrorPolicyReachesQEMU(t *testing.T) {
 		{"stop", "stop", ",werror=stop,rerror=stop"},
 	} {
 		disk := diskOf(g, &api.DiskSpec{Name: "root", Werror: c.werror, Rerror: c.rerror})
-		d, err := k.machineConfig(g, []qemu.Disk{disk}, nil, "").Describe(k.QEMU)
+		d, err := k.machineConfig(g, []qemu.Disk{disk}, nil, "").Fingerprint(k.QEMU)
 		if err != nil {
 			t.Fatal(err)
 		}

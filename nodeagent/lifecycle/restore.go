@@ -124,9 +124,9 @@ func listBlocks(blocks []string) string {
 // checkMachine refuses to restore a state into a machine that differs from the saved one.
 func (b *builder) checkMachine(ctx context.Context) error {
 	g := b.guest
-	is, err := g.Machine.Describe(ctx)
+	is, err := g.Machine.Fingerprint(ctx)
 	if err != nil {
-		return fmt.Errorf("describe machine: %w", err)
+		return fmt.Errorf("read the machine's fingerprint: %w", err)
 	}
 	if err := b.saved.Compatible(is); err != nil {
 		return fault.Wrap(fault.Mismatch, err, "guest %s cannot be restored on node %s", g.Spec.Name, b.keeper.Host.Node)

@@ -80,17 +80,17 @@ func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, mode roun
 }
 
 func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *storage.Meter) (*api.GuestImage, error) {
-	description, err := g.Machine.Describe(ctx)
+	fingerprint, err := g.Machine.Fingerprint(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("describe machine: %w", err)
+		return nil, fmt.Errorf("read the machine's fingerprint: %w", err)
 	}
 	g.report.BypassDropped = wire.BypassDropped(g.Guest) - g.dropped
 	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered)}
 	if gi.Files, err = s.node.Images.Below(ctx, g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); err != nil {
 		return nil, err
 	}
-	if gi.Machine, err = json.Marshal(description); err != nil {
-		return nil, fmt.Errorf("encode machine description: %w", err)
+	if gi.Machine, err = json.Marshal(fingerprint); err != nil {
+		return nil, fmt.Errorf("encode machine fingerprint: %w", err)
 	}
 	if err := s.storeVolumes(ctx, g, round.ModeStop, meter); err != nil {
 		return nil, err

@@ -2507,7 +2507,7 @@ type Checkpoint struct {
 	// off_fabric lists the guests with networks outside the fabric. Frames in flight on those
 	// networks are in no checkpoint, and nobody can count them.
 	OffFabric     []string `protobuf:"bytes,23,rep,name=off_fabric,json=offFabric,proto3" json:"off_fabric,omitempty"`
-	Bypassed      []string `protobuf:"bytes,24,rep,name=bypassed,proto3" json:"bypassed,omitempty"` // networks that are bridges of the nodes, so their frames are not recorded
+	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"` // networks that are bridges of the nodes, so their frames are not recorded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2703,9 +2703,9 @@ func (x *Checkpoint) GetOffFabric() []string {
 	return nil
 }
 
-func (x *Checkpoint) GetBypassed() []string {
+func (x *Checkpoint) GetUnrecorded() []string {
 	if x != nil {
-		return x.Bypassed
+		return x.Unrecorded
 	}
 	return nil
 }
@@ -6130,7 +6130,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x8f\x06\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x93\x06\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -6160,8 +6160,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03cut\x18\x15 \x01(\x0e2\x0f.fermata.v1.CutR\x03cut\x12\x1a\n" +
 	"\bnetworks\x18\x16 \x03(\tR\bnetworks\x12\x1d\n" +
 	"\n" +
-	"off_fabric\x18\x17 \x03(\tR\toffFabric\x12\x1a\n" +
-	"\bbypassed\x18\x18 \x03(\tR\bbypassed\"\x96\t\n" +
+	"off_fabric\x18\x17 \x03(\tR\toffFabric\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\x18 \x03(\tR\n" +
+	"unrecorded\"\x96\t\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +

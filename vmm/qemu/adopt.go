@@ -67,7 +67,7 @@ func adopt(ctx context.Context, name, socket, dir string) (_ *Machine, err error
 			err = errors.Join(err, mon.Detach(), proc.Release())
 		}
 	}()
-	d, err := describeForeign(ctx, mon)
+	d, err := fingerprintForeign(ctx, mon)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func adopt(ctx context.Context, name, socket, dir string) (_ *Machine, err error
 		Version: stateVersion, PID: id.PID, Started: id.Started, BootID: id.BootID,
 		QMPPath: socket, WatchdogPath: socket,
 		Config:      Config{Name: name, Dir: dir, Save: SaveXen, VCPUs: d.VCPUs, MemoryBytes: d.MemoryBytes},
-		Description: d,
+		Fingerprint: d,
 		Foreign:     &Foreign{Memory: memory, Configuration: wantsConfiguration(id.PID)},
 	}
 	if err := s.owner().savable(ctx, mon); err != nil {
@@ -109,8 +109,8 @@ func listener(client *qmp.Client) (process.ID, error) {
 	return process.Identify(pid)
 }
 
-// describeForeign returns the machine's Description, as far as the monitor reports it.
-func describeForeign(ctx context.Context, mon *monitor.Monitor) (d Description, err error) {
+// fingerprintForeign returns the machine's Fingerprint, as far as the monitor reports it.
+func fingerprintForeign(ctx context.Context, mon *monitor.Monitor) (d Fingerprint, err error) {
 	version, err := mon.Version(ctx)
 	if err != nil {
 		return d, err

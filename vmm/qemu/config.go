@@ -2,7 +2,7 @@
 //
 // Launch starts a guest. Attach finds it again after the agent has restarted. Adopt takes over
 // a guest that somebody else started. Config specifies a machine that Fermata launches, and
-// Description lists the properties that must be the same when a checkpoint is restored.
+// Fingerprint lists the properties that must be the same when a checkpoint is restored.
 //
 // The package owns the command line, the process and the files of each machine. It works with
 // an unmodified QEMU and no helper process: guest RAM is a shared file that the caller can map,
@@ -62,7 +62,7 @@ const (
 )
 
 // Config specifies a guest's virtual machine and its files on this host. See
-// Description for the properties that a restored machine must share.
+// Fingerprint for the properties that a restored machine must share.
 type Config struct {
 	Binary  string `json:"binary,omitempty"` // default probe.DefaultBinary
 	Name    string `json:"name"`             // name of the guest: letters, digits, dot, dash, underscore
@@ -92,7 +92,7 @@ type Config struct {
 
 	// PanicDevice adds a device through which the guest's kernel reports a panic. QEMU then
 	// exits, and Machine.ExitReason gives the reason. A restored machine needs the device if
-	// the saved one had it: see Description.HasPanicDevice.
+	// the saved one had it: see Fingerprint.HasPanicDevice.
 	PanicDevice bool `json:"panic_device,omitempty"`
 
 	// Dir holds the sockets, logs and temporary files of this machine. Launch creates it if

@@ -144,7 +144,7 @@ func TestMachine_ManyDevices(t *testing.T) {
 			state, err := m.SaveDevices(t.Context())
 			must(t, err)
 			t.Logf("saved %d bytes in %v", len(state), time.Since(start))
-			saved, err := m.Describe(t.Context())
+			saved, err := m.Fingerprint(t.Context())
 			must(t, err)
 			before, err := os.ReadFile(m.ConsolePath())
 			must(t, err)
@@ -152,7 +152,7 @@ func TestMachine_ManyDevices(t *testing.T) {
 			d := bigConfig(t, "target", accel)
 			d.Disks, d.Incoming = c.Disks, true
 			back := launch(t, d)
-			host, err := back.Describe(t.Context())
+			host, err := back.Fingerprint(t.Context())
 			must(t, err)
 			must(t, saved.Compatible(host))
 			copyRAM(t, back, m)

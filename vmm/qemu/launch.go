@@ -59,9 +59,9 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 		return nil, err
 	}
 	steps.Add(func(context.Context) error { return removeFiles(cfg.memoryPath()) })
-	described := describeAside(cfg, info)
+	fingerprinted := fingerprintAside(cfg, info)
 	proc, startErr := cfg.start(&steps)
-	d, err := described()
+	d, err := fingerprinted()
 	if err := errors.Join(startErr, err); err != nil {
 		return nil, err
 	}
@@ -142,19 +142,19 @@ func (c Config) claimDir(steps *undo.Stack) error {
 	return prior.Clean()
 }
 
-// describeAside hashes the kernel and the initrd while QEMU starts. The caller must
+// fingerprintAside hashes the kernel and the initrd while QEMU starts. The caller must
 // call the returned function, which waits for the result.
-func describeAside(c Config, info probe.Info) func() (Description, error) {
+func fingerprintAside(c Config, info probe.Info) func() (Fingerprint, error) {
 	type result struct {
-		d   Description
+		d   Fingerprint
 		err error
 	}
 	done := make(chan result, 1)
 	go func() {
-		d, err := c.Describe(info)
+		d, err := c.Fingerprint(info)
 		done <- result{d, err}
 	}()
-	return func() (Description, error) {
+	return func() (Fingerprint, error) {
 		r := <-done
 		return r.d, r.err
 	}

@@ -136,18 +136,18 @@ func (m *Machine) ConsolePath() string { return m.state.ConsolePath }
 // Memory implements vmm.Machine.
 func (m *Machine) Memory() []vmm.Memory { return slices.Clone(m.devices.Memory) }
 
-// Describe returns the machine's Description, including the version of the running
+// Fingerprint returns the machine's Fingerprint, including the version of the running
 // QEMU and the CPU features that the guest lacks.
-func (m *Machine) Describe(ctx context.Context) (Description, error) {
-	d, err := m.describe(ctx)
+func (m *Machine) Fingerprint(ctx context.Context) (Fingerprint, error) {
+	d, err := m.fingerprint(ctx)
 	if err != nil {
-		return Description{}, fmt.Errorf("describe guest %s: %w", m.Name(), err)
+		return Fingerprint{}, fmt.Errorf("read the fingerprint of guest %s: %w", m.Name(), err)
 	}
 	return d, nil
 }
 
-func (m *Machine) describe(ctx context.Context) (Description, error) {
-	d := m.state.Description
+func (m *Machine) fingerprint(ctx context.Context) (Fingerprint, error) {
+	d := m.state.Fingerprint
 	version, err := m.monitor.Version(ctx)
 	if err != nil {
 		return d, err

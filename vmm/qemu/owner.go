@@ -22,7 +22,7 @@ type owner interface {
 	saving(mon *monitor.Monitor) devstate.Machine
 	// disks returns the machine's disks.
 	disks(mon *monitor.Monitor) disk.Config
-	// devices lists the machine's current devices, for its Description.
+	// devices lists the machine's current devices, for its Fingerprint.
 	devices(ctx context.Context, mon *monitor.Monitor) ([]string, error)
 	// savable returns all reasons why the machine cannot be saved now, or nil.
 	savable(ctx context.Context, mon *monitor.Monitor) error
@@ -54,7 +54,7 @@ func (o launched) saving(mon *monitor.Monitor) devstate.Machine {
 	return devstate.Machine{
 		Monitor: mon, RAMBytes: o.Config.MemoryBytes,
 		Memory:        []vmm.Memory{{Name: ramID, Path: o.MemoryPath, Size: o.Config.MemoryBytes}},
-		Configuration: o.Description.Machine,
+		Configuration: o.Fingerprint.Machine,
 		CheckBlocks:   func([]ramblock.Block) error { return nil },
 	}
 }
@@ -68,7 +68,7 @@ func (o launched) disks(mon *monitor.Monitor) disk.Config {
 }
 
 func (o launched) devices(context.Context, *monitor.Monitor) ([]string, error) {
-	return o.Description.Devices, nil
+	return o.Fingerprint.Devices, nil
 }
 
 func (launched) savable(ctx context.Context, mon *monitor.Monitor) error {
@@ -117,7 +117,7 @@ func (o adopted) saving(mon *monitor.Monitor) devstate.Machine {
 		SharedMonitor: true,
 	}
 	if o.Foreign.Configuration {
-		m.Configuration = o.Description.Machine
+		m.Configuration = o.Fingerprint.Machine
 	}
 	return m
 }

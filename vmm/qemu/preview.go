@@ -21,33 +21,33 @@ import (
 // The result lacks the digests of kernel and initrd, because a restored guest already has
 // them in memory. It also lacks the missing CPU features, which are known only for running
 // machines.
-func (c Config) Preview(ctx context.Context, freed uint64) (Description, error) {
+func (c Config) Preview(ctx context.Context, freed uint64) (Fingerprint, error) {
 	d, err := c.preview(ctx, freed)
 	if err != nil {
-		return Description{}, fmt.Errorf("guest %s cannot be launched here: %w", c.Name, err)
+		return Fingerprint{}, fmt.Errorf("guest %s cannot be launched here: %w", c.Name, err)
 	}
 	return d, nil
 }
 
-func (c Config) preview(ctx context.Context, freed uint64) (Description, error) {
+func (c Config) preview(ctx context.Context, freed uint64) (Fingerprint, error) {
 	c = c.withDefaults()
 	if err := c.Validate(); err != nil {
-		return Description{}, err
+		return Fingerprint{}, err
 	}
 	info, err := c.prepare(ctx)
 	if err != nil {
-		return Description{}, err
+		return Fingerprint{}, err
 	}
 	if c.Accel == KVM {
 		if err := canOpenKVM(); err != nil {
-			return Description{}, err
+			return Fingerprint{}, err
 		}
 	}
 	if err := c.roomForRAM(freed); err != nil {
-		return Description{}, err
+		return Fingerprint{}, err
 	}
 	c.Kernel, c.Initrd = "", ""
-	return c.Describe(info)
+	return c.Fingerprint(info)
 }
 
 func canOpenKVM() error {

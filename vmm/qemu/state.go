@@ -25,7 +25,7 @@ type State struct {
 	Started     uint64      `json:"started"` // clock ticks since boot, from /proc/PID/stat
 	BootID      string      `json:"boot_id"` // of the host
 	Config      Config      `json:"config"`  // as launched, with all defaults filled in
-	Description Description `json:"description"`
+	Fingerprint Fingerprint `json:"description"`
 
 	MemoryPath   string `json:"memory_path"`
 	MemoryInode  uint64 `json:"memory_inode"` // distinguishes our RAM file from a later one with the same name
@@ -39,7 +39,7 @@ type State struct {
 	Foreign *Foreign `json:"foreign,omitempty"`
 }
 
-func newState(c Config, d Description, pid int) (State, error) {
+func newState(c Config, d Fingerprint, pid int) (State, error) {
 	ram, err := inode(c.memoryPath())
 	if err != nil {
 		return State{}, err
@@ -50,7 +50,7 @@ func newState(c Config, d Description, pid int) (State, error) {
 	}
 	return State{
 		Version: stateVersion, PID: id.PID, Started: id.Started, BootID: id.BootID,
-		Config: c, Description: d,
+		Config: c, Fingerprint: d,
 		MemoryPath: c.memoryPath(), MemoryInode: ram,
 		QMPPath: c.qmpPath(), WatchdogPath: c.watchdogPath(),
 		ConsolePath: c.consolePath(), LogPath: c.logPath(),

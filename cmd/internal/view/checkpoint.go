@@ -38,7 +38,7 @@ type Checkpoint struct {
 	FramesRecorded   uint64      `json:"frames_recorded"`
 	ChannelsRecorded bool        `json:"channels_recorded"`
 	Networks         []string    `json:"networks"`         // networks whose frames in flight the checkpoint contains
-	Bypassed         []string    `json:"bypassed"`         // networks on bridges of the nodes, whose frames in flight it does not contain
+	Unrecorded       []string    `json:"bypassed"`         // networks on bridges of the nodes, whose frames in flight it does not contain
 	OffFabric        []string    `json:"off_fabric"`       // guests on networks unknown to Fermata, whose frames in flight it does not contain
 	FramesDiscarded  uint64      `json:"frames_discarded"` // frames in flight that --discard-channels omitted
 	TakenBytes       uint64      `json:"taken_bytes"`      // memory that was read from guests captured live
@@ -120,7 +120,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		UniqueBytes: m.GetUniqueBytes(), NewBytes: m.GetNewBytes(), StoredBytes: m.GetStoredBytes(),
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
-		Networks: append([]string{}, m.GetNetworks()...), Bypassed: append([]string{}, m.GetBypassed()...), OffFabric: append([]string{}, m.GetOffFabric()...),
+		Networks: append([]string{}, m.GetNetworks()...), Unrecorded: append([]string{}, m.GetUnrecorded()...), OffFabric: append([]string{}, m.GetOffFabric()...),
 		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(),
 		Guests: collect(m.GetGuests(), ofGuestReport, func(g GuestPart) string { return g.Name }),
 	}
@@ -195,12 +195,12 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	} else {
 		f.Add("channels", fmt.Sprintf("%d frames discarded; a restart loses the frames in flight", c.FramesDiscarded))
 	}
-	if len(c.Bypassed) > 0 {
+	if len(c.Unrecorded) > 0 {
 		var dropped uint64
 		for _, g := range c.Guests {
 			dropped += g.BypassDropped
 		}
-		f.Add("bypassed", fmt.Sprintf("networks %s: frames in flight on these bridges are not recorded; %d frames were dropped meanwhile", strings.Join(c.Bypassed, ", "), dropped))
+		f.Add("unrecorded", fmt.Sprintf("networks %s: frames in flight on these bridges are not recorded; %d frames were dropped meanwhile", strings.Join(c.Unrecorded, ", "), dropped))
 	}
 	if len(c.OffFabric) > 0 {
 		f.Add("off fabric", strings.Join(c.OffFabric, ", ")+": frames in flight on networks unknown to Fermata are not recorded")

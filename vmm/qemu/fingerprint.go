@@ -13,10 +13,10 @@ import (
 	"fermata/vmm/qemu/probe"
 )
 
-// Description lists all properties of a machine on which its device state depends,
+// Fingerprint lists all properties of a machine on which its device state depends,
 // and none that depend on the host. It is stored in checkpoints as JSON and compared
 // before a restart.
-type Description struct {
+type Fingerprint struct {
 	QEMU    string `json:"qemu"` // major.minor.micro
 	Machine string `json:"machine"`
 	CPU     string `json:"cpu"`
@@ -35,20 +35,20 @@ type Description struct {
 	Cmdline      string   `json:"cmdline,omitempty"`
 }
 
-// Describe returns the description of the machine that Launch would create from c with
+// Fingerprint returns the fingerprint of the machine that Launch would create from c with
 // the probed binary. It reads the kernel and the initrd.
-func (c Config) Describe(info probe.Info) (Description, error) {
+func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 	c = c.withDefaults()
 	c.Accel, _ = resolveAccel(c.Accel)
 	kernel, err := fileDigest(c.Kernel)
 	if err != nil {
-		return Description{}, fmt.Errorf("hash kernel: %w", err)
+		return Fingerprint{}, fmt.Errorf("hash kernel: %w", err)
 	}
 	initrd, err := fileDigest(c.Initrd)
 	if err != nil {
-		return Description{}, fmt.Errorf("hash initrd: %w", err)
+		return Fingerprint{}, fmt.Errorf("hash initrd: %w", err)
 	}
-	return Description{
+	return Fingerprint{
 		QEMU:         info.Version.String(),
 		Machine:      c.Machine,
 		CPU:          c.CPU,
@@ -68,7 +68,7 @@ func (c Config) Describe(info probe.Info) (Description, error) {
 // All properties must be equal, with two exceptions. Missing CPU features are compared
 // only if both sides know them. The QEMU on host may be newer: versioned machine types
 // guarantee that it can load the state of an older one, but not the reverse.
-func (d Description) Compatible(host Description) error {
+func (d Fingerprint) Compatible(host Fingerprint) error {
 	var p problems
 	p.add(versionFits(d.QEMU, host.QEMU), "qemu")
 	same(&p, "machine type", d.Machine, host.Machine)
@@ -93,7 +93,7 @@ func (d Description) Compatible(host Description) error {
 
 // HasPanicDevice reports whether the machine has the device of Config.PanicDevice. Machines
 // created by earlier versions of Fermata lack it.
-func (d Description) HasPanicDevice() bool { return slices.Contains(d.Devices, panicDevice) }
+func (d Fingerprint) HasPanicDevice() bool { return slices.Contains(d.Devices, panicDevice) }
 
 func same[T comparable](p *problems, what string, saved, host T) {
 	p.unless(saved == host, "%s: saved %v, here %v", what, orNone(saved), orNone(host))

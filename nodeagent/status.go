@@ -21,8 +21,8 @@ import (
 	"fermata/vmm/qemu/probe"
 )
 
-// Describe returns the node's properties and the state of its guests and uplinks.
-func (a *Agent) Describe(ctx context.Context) (*api.NodeInfo, error) {
+// Status returns the node's properties and the state of its guests and uplinks.
+func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 	info := &api.NodeInfo{
 		Name: a.cfg.Name, Address: a.cfg.Advertise, FabricAddress: a.cfg.FabricAdvertise,
 		MemoryBytes: uint64(a.cfg.MemoryBytes), MemoryFreeBytes: uint64(max(a.host.MemoryFree(), 0)),
