@@ -23,15 +23,17 @@ endef
 # How long each fuzz target runs.
 FUZZTIME ?= 10s
 
-# Packages whose tests boot guests or measure pauses. They run one at a time: on two
-# processors, guests of several packages would slow each other down and time out.
-HEAVY := ./vmm/... ./nodeagent/... ./experiments/... ./cmd/...
-LIGHT := ./imageio/... ./protocol/...
+# Packages that are tested in full. Two run at a time, because most tests with guests leave a
+# processor idle. The slowest come first, so that none runs alone at the end. The coordinator is
+# missing: all its tests are quick ones, which run under the race detector.
+FULL := ./experiments/trials ./experiments/... ./vmm/... ./imageio/... ./nodeagent/... ./protocol/... ./cmd/...
 
 # Packages with concurrent code, whose quick tests run under the race detector. They run with
 # failpoints, so that tests can hold, fail and kill the code at each of its steps. The tests in
 # SEQUENTIAL use a single goroutine and would take minutes.
-CONCURRENT := ./coordinator/... ./nodeagent/... ./vmm/qmp ./vmm/nbd ./vmm/uffd ./experiments/nodes \
+CONCURRENT := ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
+	./cmd/internal/lab ./cmd/internal/progress ./cmd/internal/remote \
+	./vmm/qemu/... ./vmm/qmp ./vmm/nbd ./vmm/uffd ./protocol/wait \
 	./protocol/failpoint ./protocol/fault/faultgrpc ./protocol/identity ./protocol/mustrun \
 	./imageio/index ./imageio/pack ./imageio/packstore ./imageio/prune \
 	./imageio/repository ./imageio/transfer ./imageio/tree ./imageio/vfs/...
@@ -61,9 +63,8 @@ TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m
 test: setup build vet ## set up the machine, then run every test; none may be skipped
 	$(say-kvm)
 	@status=0; \
-	$(TEST) -vet=off -p 2 $(LIGHT) || status=1; \
-	$(TEST) -race -short -tags failpoints -p 2 -skip '$(SEQUENTIAL)' $(CONCURRENT) || status=1; \
-	$(TEST) -vet=off -p 1 $(HEAVY) || status=1; \
+	$(TEST) -vet=off -p 2 $(FULL) || status=1; \
+	$(TEST) -vet=off -race -short -tags failpoints -p 2 -skip '$(SEQUENTIAL)' $(CONCURRENT) || status=1; \
 	exit $$status
 	$(say-kvm)
 
@@ -114,7 +115,7 @@ fmt-check:
 
 .PHONY: vet
 vet: ## run go vet and staticcheck
-	$(GO) vet ./...
+	$(GO) vet -tags failpoints ./...
 	$(GO) tool staticcheck ./...
 
 .PHONY: gen
