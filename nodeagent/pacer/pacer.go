@@ -88,13 +88,13 @@ func (p *Pacer) Beside(work func() error) error {
 }
 
 // LetCatchUp is called after a cut, before the first piece of work. It waits until guests have caught
-// up with their pause, but no longer than catchUp, and not while hurry returns true.
+// up with their pause, but no longer than catchUp, and not while hurry returns true. On a node
+// with idle processors, it returns at once.
 func (p *Pacer) LetCatchUp(hurry func() bool) {
 	if p.off {
 		return
 	}
 	for begun, calm := p.now(), 0; calm < calmLooks && p.now().Sub(begun) < catchUp && !hurry(); {
-		p.rest(lookEvery, hurry)
 		switch share, ok := p.look(); {
 		case ok && share < easyShare:
 			return
@@ -103,6 +103,7 @@ func (p *Pacer) LetCatchUp(hurry func() bool) {
 		case ok:
 			calm++
 		}
+		p.rest(lookEvery, hurry)
 	}
 }
 

@@ -73,7 +73,7 @@ func TestPacer_LetsGuestsCatchUpBehindACut(t *testing.T) {
 		share       float64
 		least, most time.Duration
 	}{
-		{"processors to spare", 0.01, lookEvery, lookEvery + restSlice},
+		{"processors to spare", 0.01, 0, 0},
 		{"busy", 0.1, calmLooks * lookEvery, calmLooks*lookEvery + restSlice},
 		{"starved", 0.5, catchUp, catchUp + lookEvery},
 	} {
