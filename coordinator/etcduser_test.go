@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"sync"
@@ -37,7 +38,7 @@ func (w *written) String() string {
 // withEtcd makes coordinator 0 over a real etcd.
 func (l *rig) withEtcd(log *written, etcd coordinator.Etcd) *coordinator.Coordinator {
 	l.t.Helper()
-	etcd.LeaderTTL = 2 * time.Second
+	etcd.LeaderTTL = cmp.Or(etcd.LeaderTTL, 2*time.Second)
 	c, err := coordinator.New(coordinator.Config{
 		Listen: []string{l.address(0)}, Plaintext: true, Etcd: etcd, Repository: l.repoConfig(), ShutdownGrace: time.Second,
 		Logger: hclog.New(&hclog.LoggerOptions{Output: log, Level: hclog.Debug}),
@@ -84,6 +85,7 @@ func TestEtcd_UserAndPassword(t *testing.T) {
 	}
 
 	etcd.Password = "secret"
+	etcd.LeaderTTL = time.Minute // hashing passwords can delay the renewal on a busy machine
 	c := l.withEtcd(&log, etcd)
 	stop := run(t, "coordinator", c.Run)
 	l.await("coordinator listens", func() bool { return len(c.Addresses()) == 1 })
