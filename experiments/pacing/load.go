@@ -23,20 +23,22 @@ type load struct {
 	slower    float64 // bounds the time until durable with pacing, relative to that without
 }
 
-// The guests of idle and writing resemble those of experiments/pause, and the guests of streaming
-// those of experiments/loss.
+// The guest of idle has filled its memory and now only prints a line each second. The guest of writing
+// resembles that of experiments/pause, and the guests of streaming those of experiments/loss.
 var (
-	idle = load{name: "idle", memoryMiB: 512, working: writes, slower: 1.15,
-		app: guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: 1, BallastMiB: 256, Rate: 0.001}}}
-	writing = load{name: "writing", memoryMiB: 512, working: writes, slower: 2,
+	idle = load{name: "idle", memoryMiB: 512, working: printed("DIRTY-EXIT"), slower: 1.15,
+		app: guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: 1, BallastMiB: 256, Length: time.Second}}}
+	writing = load{name: "writing", memoryMiB: 512, working: printed("DIRTY"), slower: 2,
 		app: guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: 64, BallastMiB: 256, Rate: 20}}}
 	streaming = load{name: "streaming", memoryMiB: guests.MinMemoryMiB, working: labrun.Sends, slower: 2,
 		app: guests.Cluster{Count: 2, Work: guests.RunCanary,
 			Canary: guests.Canary{Rate: 60, SizeBytes: 200, Length: 24 * time.Hour, Wires: guests.AllWires}}}
 )
 
-// writes reports whether a guest has filled its memory and rewrites it.
-func writes(console []byte) bool { return bytes.Contains(console, []byte("FERMATA DIRTY ")) }
+// printed returns a function that reports whether a console has a line of this kind.
+func printed(kind string) func(console []byte) bool {
+	return func(console []byte) bool { return bytes.Contains(console, []byte("FERMATA "+kind+" ")) }
+}
 
 const (
 	// rest is the shortest time before a checkpoint. Up to as much again is added at random, so that
