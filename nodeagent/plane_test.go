@@ -132,10 +132,10 @@ func (p *failingPlane) ContinueCluster(name string, since, epoch uint64) error {
 func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
 	b := newRig(t, 1)
 	pid := b.planeApart()
-	b.checkpoint(2)
 	w := b.agent.wire
 	w.Process = w.Plane.(*dataplane.Client)
 	w.Plane = &failingPlane{Client: w.Process}
+	b.checkpoint(2) // not earlier: its worker still reads w.Plane after the round has finished
 	ctx, cancel := context.WithCancel(t.Context())
 	var keeper sync.WaitGroup
 	keeper.Go(func() { w.Keep(ctx) })
