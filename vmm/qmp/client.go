@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
 
 	"fermata/protocol/wait"
@@ -51,7 +52,7 @@ type Client struct {
 	done   chan struct{} // closed by the reader when it has ended
 	reader sync.WaitGroup
 
-	sending chan struct{} // a lock for writing to conn; not a semaphore, because its wait also ends with done
+	sending *semaphore.Weighted // weight 1; held to write to conn
 
 	mu      sync.Mutex
 	lastID  uint64                   // guarded by mu
@@ -88,7 +89,7 @@ func New(ctx context.Context, conn *net.UnixConn) (*Client, error) {
 		conn:    conn,
 		events:  make(chan Event, eventQueue),
 		done:    make(chan struct{}),
-		sending: make(chan struct{}, 1),
+		sending: semaphore.NewWeighted(1),
 		waiting: make(map[uint64]chan<- answer),
 	}
 	in := newLines(conn, maxLine)
@@ -279,16 +280,13 @@ func (c *Client) forget(id uint64) {
 // send writes complete lines. If ctx ends in the middle of a line, send ends the
 // connection, because the monitor has received only a part of the line.
 func (c *Client) send(ctx context.Context, line, rights []byte) error {
-	select {
-	case c.sending <- struct{}{}:
-		defer func() { <-c.sending }()
-	case <-ctx.Done():
+	// The end of the connection also ends this wait, because it interrupts the holder's write.
+	if c.sending.Acquire(ctx, 1) != nil {
 		return fmt.Errorf("not sent: %w", context.Cause(ctx))
-	case <-c.done:
-		return c.why()
 	}
-	if ctx.Err() != nil {
-		return fmt.Errorf("not sent: %w", context.Cause(ctx))
+	defer c.sending.Release(1)
+	if err := c.why(); err != nil {
+		return err
 	}
 	err := wait.ForIO(ctx, c.conn.SetWriteDeadline, func() error {
 		n, _, err := c.conn.WriteMsgUnix(line, rights, nil)
@@ -384,12 +382,9 @@ func (c *Client) end(cause error) {
 	}
 }
 
-// why returns the reason why the connection has ended.
+// why returns the reason why the connection has ended, or nil while it is open.
 func (c *Client) why() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cause == nil {
-		return ErrClosed
-	}
 	return c.cause
 }
