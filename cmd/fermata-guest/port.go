@@ -32,13 +32,13 @@ func openPort(ctx context.Context) (port, error) {
 	if err != nil {
 		return nil, err
 	}
-	for {
+	var f *os.File
+	_ = wait.Until(ctx, busyRetry, func() (bool, error) { // if ctx ends, err says that the port is busy
 		// Non-blocking, so that deadlines work.
-		f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
-		if !errors.Is(err, syscall.EBUSY) || wait.For(ctx, busyRetry) != nil {
-			return f, err
-		}
-	}
+		f, err = os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, 0)
+		return !errors.Is(err, syscall.EBUSY), nil
+	})
+	return f, err
 }
 
 // portDevice returns the path of the port's device. It finds it by the link that udev

@@ -94,7 +94,8 @@ func followOnce[M any](ctx context.Context, silence time.Duration, open func(ctx
 	}
 }
 
-// again repeats attempt while its outcome is unknown or the node cannot be reached.
+// again repeats attempt while its outcome is unknown or the node cannot be reached. Unlike
+// wait.Backoff, it returns to the shortest pause when the node begins to refuse connections.
 func again[T any](ctx context.Context, patience time.Duration, attempt func() (T, error)) (T, error) {
 	var refusedSince time.Time // zero: the last attempt reached the node
 	sent, pause := 0, firstPause

@@ -415,22 +415,28 @@ func (r *run) decide(ctx context.Context, want round.Outcome, e Evidence, reason
 }
 
 // commit requests a commit, and repeats the request if the reason of a refusal may pass.
-func (r *run) commit(ctx context.Context, e Evidence) (round.Outcome, error) {
+func (r *run) commit(ctx context.Context, e Evidence) (got round.Outcome, err error) {
 	begun := time.Now()
-	for {
-		err := failpoint.Inject(ctx, failpoint.CoordinatorBeforeCommit)
-		got := round.OutcomeNone
-		if err == nil {
-			got, err = r.job.Outcome.Commit(ctx, e)
+	_ = wait.Until(ctx, decidePause, func() (bool, error) { // if ctx ends, err is the last refusal
+		if err != nil {
+			r.log.Warn("commit refused, retrying", "error", err)
 		}
-		if failErr := failpoint.Inject(ctx, failpoint.CoordinatorAfterCommit); err == nil && failErr != nil {
-			got, err = round.OutcomeNone, fmt.Errorf("%w: %w", ErrUnheard, failErr)
-		}
-		if err == nil || errors.Is(err, ErrUnheard) || !mayPass(err) || time.Since(begun) > commitPatience || wait.For(ctx, decidePause) != nil {
-			return got, err
-		}
-		r.log.Warn("commit refused, retrying", "error", err)
+		got, err = r.commitOnce(ctx, e)
+		return err == nil || errors.Is(err, ErrUnheard) || !mayPass(err) || time.Since(begun) > commitPatience, nil
+	})
+	return got, err
+}
+
+func (r *run) commitOnce(ctx context.Context, e Evidence) (round.Outcome, error) {
+	err := failpoint.Inject(ctx, failpoint.CoordinatorBeforeCommit)
+	got := round.OutcomeNone
+	if err == nil {
+		got, err = r.job.Outcome.Commit(ctx, e)
 	}
+	if failErr := failpoint.Inject(ctx, failpoint.CoordinatorAfterCommit); err == nil && failErr != nil {
+		return round.OutcomeNone, fmt.Errorf("%w: %w", ErrUnheard, failErr)
+	}
+	return got, err
 }
 
 // mayPass reports whether the cause of an error may soon disappear by itself. Errors

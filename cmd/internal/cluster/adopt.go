@@ -96,15 +96,15 @@ const (
 func forgetCluster(ctx context.Context, conn api.OperatorClient, name string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), forgetBudget)
 	defer cancel()
-	for {
-		_, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name})
-		if err == nil {
-			return nil
-		}
-		if fault.ClassOf(err) != fault.Busy || wait.For(ctx, forgetRetry) != nil {
-			return fmt.Errorf("delete cluster %s: %w", name, err)
-		}
+	var err error
+	_ = wait.Until(ctx, forgetRetry, func() (bool, error) { // if ctx ends, err is the last refusal
+		_, err = conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name})
+		return err == nil || fault.ClassOf(err) != fault.Busy, nil
+	})
+	if err != nil {
+		return fmt.Errorf("delete cluster %s: %w", name, err)
 	}
+	return nil
 }
 
 // adoptedSpec returns the specification of a cluster whose guests are arguments of the form

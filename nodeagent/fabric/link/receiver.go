@@ -78,7 +78,8 @@ type Receiver struct {
 
 	// turn holds at most one token. The goroutine that has put it there processes the
 	// peer's records. A new connection waits until the previous one has finished its
-	// record, so that no frame is delivered to some ports twice.
+	// record, so that no frame is delivered to some ports twice. It is not a semaphore,
+	// because Receive also waits for ended.
 	turn chan struct{}
 
 	links []progress // the peer's remembered links, the present one last; owned by the holder of turn
