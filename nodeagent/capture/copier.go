@@ -15,10 +15,10 @@ import (
 
 // File describes what a Copier copies: a file or a part of one.
 type File struct {
-	Name   string // name of the piece
+	Name   string // name of the object
 	Path   string
-	Offset int64 // offset in the file at which the piece begins, in bytes
-	Size   int64 // size of the piece, in bytes; 0 for the whole file
+	Offset int64 // offset in the file at which the object begins, in bytes
+	Size   int64 // size of the object, in bytes; 0 for the whole file
 	// Memory is set for a block of guest memory, which consists of whole pages.
 	Memory bool
 	// Trim omits a hole at the end. It only applies to whole files.
@@ -36,14 +36,14 @@ func (f File) kind() string {
 // mappable reports whether f is guest memory that begins at the start of its file.
 func (f File) mappable() bool { return f.Memory && f.Offset == 0 }
 
-// Copier is a Volume with one piece, which it copies while the guest is paused.
+// Copier is a Volume with one object, which it copies while the guest is paused.
 //
 // Each call returns when its context ends, because a hanging disk or file system must not keep
 // guests paused. Its work then continues in the background, and Disarm waits for it.
 type Copier struct {
 	budget   *Budget
 	file     File
-	overflow func(context.Context, Piece) error
+	overflow func(context.Context, Object) error
 
 	leftBehind sync.WaitGroup // work in the background
 
@@ -52,9 +52,9 @@ type Copier struct {
 	copy   *Copy // owned by the work of Fix until that has ended
 }
 
-// Copier returns a Volume for f. If the piece does not fit into the budget, overflow has to store
+// Copier returns a Volume for f. If the object does not fit into the budget, overflow has to store
 // it while the guest is paused.
-func (b *Budget) Copier(f File, overflow func(context.Context, Piece) error) *Copier {
+func (b *Budget) Copier(f File, overflow func(context.Context, Object) error) *Copier {
 	return &Copier{budget: b, file: f, overflow: overflow}
 }
 
@@ -101,7 +101,7 @@ func (c *Copier) Fix(ctx context.Context, _ time.Duration, hidden Hidden) (Insta
 	case !fits:
 		return Nothing{}, nil
 	}
-	return &copied{piece: Piece{c.file.kind(), c.file.Name, c.copy}, copy: c.copy}, nil
+	return &copied{object: Object{c.file.kind(), c.file.Name, c.copy}, copy: c.copy}, nil
 }
 
 // take copies the file. If the copy does not fit into the budget, take lets overflow store the file
@@ -133,7 +133,7 @@ func (c *Copier) take(ctx context.Context, hidden extent.Set) (fits bool, err er
 	if err != nil {
 		return false, err
 	}
-	return false, c.overflow(ctx, Piece{c.file.kind(), c.file.Name, repository.SectionOf(f, c.file.Offset, size, data.Subtract(hidden))})
+	return false, c.overflow(ctx, Object{c.file.kind(), c.file.Name, repository.SectionOf(f, c.file.Offset, size, data.Subtract(hidden))})
 }
 
 // wholeSize returns the size of a file. With trim, it does not count a hole at the end.
@@ -188,12 +188,12 @@ func (c *Copier) Disarm() error {
 // copied is the Instant of a Copier. It does not delay writes of the guest.
 type copied struct {
 	Nothing
-	piece Piece
-	copy  *Copy
+	object Object
+	copy   *Copy
 }
 
 // Open implements Instant.
-func (c *copied) Open(context.Context) ([]Piece, error) { return []Piece{c.piece}, nil }
+func (c *copied) Open(context.Context) ([]Object, error) { return []Object{c.object}, nil }
 
 // Close implements Instant.
 func (c *copied) Close() error { return c.copy.Close() }

@@ -39,7 +39,7 @@ func TestCopier_HoldsWhatTheFileHeld(t *testing.T) {
 			if err := os.Truncate(tc.file.Path, 1<<20); err != nil {
 				t.Fatal(err)
 			}
-			c := budget.Copier(tc.file, func(context.Context, Piece) error { return errors.New("it fits") })
+			c := budget.Copier(tc.file, func(context.Context, Object) error { return errors.New("it fits") })
 			if tc.arm {
 				if err := c.Arm(t.Context(), true); err != nil {
 					t.Fatal(err)
@@ -52,12 +52,12 @@ func TestCopier_HoldsWhatTheFileHeld(t *testing.T) {
 			if err := os.WriteFile(tc.file.Path, make([]byte, 1<<20), 0o600); err != nil { // the guest runs on and writes
 				t.Fatal(err)
 			}
-			pieces, err := instant.Open(t.Context())
-			if err != nil || len(pieces) != 1 || pieces[0].Name != "it" || pieces[0].Size() != int64(len(want)) {
-				t.Fatalf("%v, %v, want one piece of %d bytes", pieces, err, len(want))
+			objects, err := instant.Open(t.Context())
+			if err != nil || len(objects) != 1 || objects[0].Name != "it" || objects[0].Size() != int64(len(want)) {
+				t.Fatalf("%v, %v, want one object of %d bytes", objects, err, len(want))
 			}
 			got := make([]byte, len(want))
-			if _, err := pieces[0].ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+			if _, err := objects[0].ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
 				t.Errorf("the copy differs from the file's content at the instant: %v", err)
 			}
 			if err := errors.Join(instant.Whole(t.Context()), instant.Close(), c.Disarm(), c.Disarm()); err != nil {
@@ -71,7 +71,7 @@ func TestCopier_HoldsWhatTheFileHeld(t *testing.T) {
 }
 
 // TestCopier_StoresWhatDoesNotFit checks that a file that does not fit into the budget is stored
-// during the pause, and no piece is left to be read.
+// during the pause, and no object is left to be read.
 func TestCopier_StoresWhatDoesNotFit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	content := bytes.Repeat([]byte{7}, 2*pageBytes)
@@ -79,9 +79,9 @@ func TestCopier_StoresWhatDoesNotFit(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got []byte
-	c := NewBudget(pageBytes).Copier(File{Name: "it", Path: path, Size: 2 * pageBytes, Memory: true}, func(_ context.Context, p Piece) error {
-		got = make([]byte, p.Size())
-		_, err := p.ReadAt(got, 0)
+	c := NewBudget(pageBytes).Copier(File{Name: "it", Path: path, Size: 2 * pageBytes, Memory: true}, func(_ context.Context, o Object) error {
+		got = make([]byte, o.Size())
+		_, err := o.ReadAt(got, 0)
 		return err
 	})
 	if err := c.Arm(t.Context(), true); err != nil {
@@ -91,8 +91,8 @@ func TestCopier_StoresWhatDoesNotFit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if pieces, err := instant.Open(t.Context()); err != nil || len(pieces) != 0 || !bytes.Equal(got, content) {
-		t.Errorf("%v, %v, %d bytes were stored during the pause, want all %d and no pieces", pieces, err, len(got), len(content))
+	if objects, err := instant.Open(t.Context()); err != nil || len(objects) != 0 || !bytes.Equal(got, content) {
+		t.Errorf("%v, %v, %d bytes were stored during the pause, want all %d and no objects", objects, err, len(got), len(content))
 	}
 	if err := c.Disarm(); err != nil {
 		t.Error(err)

@@ -108,15 +108,15 @@ type diskInstant struct {
 	disk *Disk
 }
 
-// Open implements Instant. The first piece is the content of the disk, as far as it differs from
+// Open implements Instant. The first object is the content of the disk, as far as it differs from
 // the base image. The second one says which parts these are.
-func (i *diskInstant) Open(ctx context.Context) ([]Piece, error) {
+func (i *diskInstant) Open(ctx context.Context) ([]Object, error) {
 	d := i.disk
 	extents, err := d.snapshot.Open(ctx)
 	if err != nil {
 		return nil, d.wrap("open", err)
 	}
-	return []Piece{
+	return []Object{
 		{storage.KindDiskData, d.Name, diskSource{d, extents}},
 		{storage.KindDiskMap, d.Name, storage.DiskMap(extents.Own, extents.Size)},
 	}, nil

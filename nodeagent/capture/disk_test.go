@@ -93,12 +93,12 @@ func TestDisk_ReadsOneInstant(t *testing.T) {
 		d := r.disk()
 		instant, want := r.fix(d)
 		r.write(byte(2+round), 1<<20+round*pageBytes, pageBytes)
-		pieces, err := instant.Open(t.Context())
+		objects, err := instant.Open(t.Context())
 		r.must(err)
-		if len(pieces) != 2 || pieces[0].Kind != storage.KindDiskData || pieces[1].Kind != storage.KindDiskMap || pieces[0].Name != "data" || pieces[1].Name != "data" {
-			t.Fatalf("pieces %+v, want the disk's data and map", pieces)
+		if len(objects) != 2 || objects[0].Kind != storage.KindDiskData || objects[1].Kind != storage.KindDiskMap || objects[0].Name != "data" || objects[1].Name != "data" {
+			t.Fatalf("objects %+v, want the disk's data and map", objects)
 		}
-		data := pieces[0]
+		data := objects[0]
 		if own := extent.Of(extent.Extent{Off: 1 << 20, Len: 1 << 20}); !data.Data().Equal(own) || data.Size() != diskBytes {
 			t.Errorf("%v of %d bytes, want %v: only what the guest has written", data.Data(), data.Size(), own)
 		}

@@ -38,12 +38,12 @@ func (c *Snapshot) Source(name string) (*Source, error) {
 }
 
 // Open implements Instant. It returns the Sources of all memory blocks.
-func (c *Snapshot) Open(context.Context) ([]Piece, error) {
-	pieces := make([]Piece, 0, len(c.tracker.regions))
+func (c *Snapshot) Open(context.Context) ([]Object, error) {
+	objects := make([]Object, 0, len(c.tracker.regions))
 	for _, r := range c.tracker.regions {
-		pieces = append(pieces, Piece{storage.KindMemory, r.name, c.source(r)})
+		objects = append(objects, Object{storage.KindMemory, r.name, c.source(r)})
 	}
-	return pieces, nil
+	return objects, nil
 }
 
 func (c *Snapshot) source(r *region) *Source {

@@ -10,9 +10,9 @@ import (
 // Volume is a part of a guest that a checkpoint captures as it was at one instant: its memory, or a
 // disk.
 //
-//	Arm ── Rearm ── Fix ── Open ── (the pieces are read) ── Keep ─┐
-//	 ▲       the guest is paused                                  │
-//	 └────────────────────────────────────────────────────────────┘
+//	Arm ── Rearm ── Fix ── Open ── (the objects are read) ── Keep ─┐
+//	 ▲       the guest is paused                                   │
+//	 └─────────────────────────────────────────────────────────────┘
 //
 // A Tracker captures memory live, and a Disk captures a disk live. A Copier copies a block of
 // memory, or a disk, while the guest is paused.
@@ -34,12 +34,12 @@ type Volume interface {
 
 // Instant is the content of a Volume at one instant. It is read while the guest keeps running.
 type Instant interface {
-	// Open returns the pieces to read. It may only be called once.
-	Open(ctx context.Context) ([]Piece, error)
-	// Urgent reports whether a write of the guest is waiting until a piece is read.
+	// Open returns the objects to read. It may only be called once.
+	Open(ctx context.Context) ([]Object, error)
+	// Urgent reports whether a write of the guest is waiting until an object is read.
 	Urgent() bool
 	// Whole returns nil if everything that was read belongs to the instant, so that no write of the
-	// guest has gone unnoticed. It must be called after all pieces have been read.
+	// guest has gone unnoticed. It must be called after all objects have been read.
 	Whole(ctx context.Context) error
 	// Stats returns what the instant has cost so far.
 	Stats() Stats
@@ -47,19 +47,19 @@ type Instant interface {
 	// It may be called after Close.
 	Keep()
 	// Close frees what the instant needs. It is idempotent. For a Tracker and a Disk, it may be called
-	// while the pieces are being read, which then fails.
+	// while the objects are being read, which then fails.
 	Close() error
 }
 
-// Piece is what one object of a guest's image will hold, such as a block of memory. Its Source is a
+// Object is the content of one object in a guest's image, such as a block of memory. Its Source is a
 // repository.Tracked if it knows what was written since the last instant that was kept.
-type Piece struct {
+type Object struct {
 	Kind string // kind of the object, as in package storage
 	Name string // name of the block or disk
 	repository.Source
 }
 
-// Nothing is an Instant without pieces. It stands for a Volume that was not fixed, or whose pieces
+// Nothing is an Instant without objects. It stands for a Volume that was not fixed, or whose objects
 // have been stored already.
 type Nothing struct{}
 
@@ -80,7 +80,7 @@ var (
 )
 
 // Open implements Instant.
-func (Nothing) Open(context.Context) ([]Piece, error) { return nil, nil }
+func (Nothing) Open(context.Context) ([]Object, error) { return nil, nil }
 
 // Urgent implements Instant.
 func (Nothing) Urgent() bool { return false }

@@ -167,8 +167,8 @@ func (s resumedSession) rawBytes() uint64 {
 	var n uint64
 	for _, g := range s.guests {
 		for _, v := range g.volumes {
-			for _, p := range v.pieces {
-				n += uint64(p.Size())
+			for _, o := range v.objects {
+				n += uint64(o.Size())
 			}
 		}
 	}

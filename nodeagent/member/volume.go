@@ -31,24 +31,24 @@ type volume struct {
 	// instead is used if this volume does not support the guest (vmm.ErrUnsupported), or nil.
 	instead *volume
 
-	instant capture.Instant // capture.Nothing until the cut
-	pieces  []capture.Piece // content of instant; empty until that is open
-	stored  []stored        // pieces that are in the repository
+	instant capture.Instant  // capture.Nothing until the cut
+	objects []capture.Object // content of instant; empty until that is open
+	stored  []stored         // objects that are in the repository
 }
 
 // objectKey identifies an object in the image of a guest.
 type objectKey struct{ kind, name string }
 
-func keyOf(p capture.Piece) objectKey { return objectKey{p.Kind, p.Name} }
+func keyOf(o capture.Object) objectKey { return objectKey{o.Kind, o.Name} }
 
-// stored is a piece that is in the repository.
+// stored is an object that is in the repository.
 type stored struct {
 	objectKey
 	image     *repository.Image
 	dataBytes int64 // size without holes
 }
 
-// baseline is what the next checkpoint of a volume builds on: the volume's pieces in the newest
+// baseline is what the next checkpoint of a volume builds on: the volume's objects in the newest
 // checkpoint that is known to be committed. It is empty if there is none.
 //
 // Concurrency: owned by the worker of the guest's cluster.
@@ -59,8 +59,8 @@ type baseline struct {
 // keep makes v the baseline of the next checkpoint, because the checkpoint of v was committed.
 func (v *volume) keep() {
 	v.base.images = map[objectKey]*repository.Image{}
-	for _, p := range v.stored {
-		v.base.images[p.objectKey] = p.image
+	for _, o := range v.stored {
+		v.base.images[o.objectKey] = o.image
 	}
 	v.instant.Keep()
 }
@@ -75,7 +75,7 @@ type tracking struct {
 	base    baseline
 }
 
-// volumeKey identifies a volume, except for tracked memory. object is its first piece.
+// volumeKey identifies a volume, except for tracked memory. object is the volume's first one.
 type volumeKey struct {
 	guest  string
 	object objectKey
@@ -164,10 +164,10 @@ func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
 	if f.Memory {
 		v.step, v.base = stepCopy, w.baseline(g.Spec.Name, storage.KindMemory, f.Name)
 	}
-	v.Volume = s.node.Budget.Copier(f, func(ctx context.Context, p capture.Piece) error {
-		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this piece is stored",
-			"cluster", s.cluster.Name, "epoch", s.epoch, "piece", p.Name)
-		return s.store(ctx, v, p, repository.PutOptions{})
+	v.Volume = s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
+		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this object is stored",
+			"cluster", s.cluster.Name, "epoch", s.epoch, "object", o.Name)
+		return s.store(ctx, v, o, repository.PutOptions{})
 	})
 	return v
 }
@@ -282,7 +282,7 @@ func (s *session) rearm(ctx context.Context, g *guestCut) error {
 // open makes the content of a guest's volumes at the cut readable.
 func (s resumedSession) open(ctx context.Context, g *guestCut) (err error) {
 	for _, v := range g.volumes {
-		if v.pieces, err = v.instant.Open(ctx); err != nil {
+		if v.objects, err = v.instant.Open(ctx); err != nil {
 			return captureFault(err)
 		}
 	}
@@ -295,8 +295,8 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 		// PutImage waits for reads that have begun, and a disk may hang. This ends them.
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()
 	}
-	for _, p := range v.pieces {
-		if err := s.store(ctx, v, p, repository.PutOptions{Progress: meter.Piece(), Background: s.paced}); err != nil {
+	for _, o := range v.objects {
+		if err := s.store(ctx, v, o, repository.PutOptions{Progress: meter.Piece(), Background: s.paced}); err != nil {
 			return err
 		}
 	}
@@ -312,35 +312,35 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 	return v.instant.Close()
 }
 
-// store stores one piece of a volume in the repository.
-func (s *session) store(ctx context.Context, v *volume, p capture.Piece, opt repository.PutOptions) error {
+// store stores one object of a volume in the repository.
+func (s *session) store(ctx context.Context, v *volume, o capture.Object, opt repository.PutOptions) error {
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
-	if base := v.base.images[keyOf(p)]; base != nil && base.Ref.Size == p.Size() && !s.options.Full {
+	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
 		opt.Base, opt.Audit = base, s.options.Audit
 	}
-	image, err := s.writer.PutImage(ctx, p.Source, opt)
+	image, err := s.writer.PutImage(ctx, o.Source, opt)
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("store %s %s: %w", p.Kind, p.Name, captureFault(err))
+		return fmt.Errorf("store %s %s: %w", o.Kind, o.Name, captureFault(err))
 	}
-	v.stored = append(v.stored, stored{keyOf(p), image, p.Data().Bytes()})
+	v.stored = append(v.stored, stored{keyOf(o), image, o.Data().Bytes()})
 	return nil
 }
 
-// addTo adds the stored pieces of a volume to the image and the report of its guest.
+// addTo adds the stored objects of a volume to the image and the report of its guest.
 func (v *volume) addTo(image *api.GuestImage, report *api.GuestReport) {
-	for _, p := range v.stored {
-		image.Objects = append(image.Objects, storage.ObjectOf(p.kind, p.name, p.image.Ref))
-		stats := p.image.Stats
+	for _, o := range v.stored {
+		image.Objects = append(image.Objects, storage.ObjectOf(o.kind, o.name, o.image.Ref))
+		stats := o.image.Stats
 		report.NonZeroBytes += uint64(stats.NonZeroBytes)
-		if p.kind == storage.KindMemory {
+		if o.kind == storage.KindMemory {
 			report.RawBytes += uint64(stats.RawBytes)
 			continue
 		}
-		report.RawBytes += uint64(p.dataBytes)
-		report.DiskBytes += uint64(p.dataBytes)
+		report.RawBytes += uint64(o.dataBytes)
+		report.DiskBytes += uint64(o.dataBytes)
 		report.DiskReadBytes += uint64(stats.ChangedBytes + stats.SameBytes + stats.AuditedBytes)
 	}
 }
