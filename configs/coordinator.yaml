@@ -38,3 +38,4 @@ timeouts: # if a step makes no progress for this long, the operation is aborted;
   cut: 1m
   persist: 2m
   create: 2m
+  status: 3s # for a node to report its state; the former name of this key, describe, still works

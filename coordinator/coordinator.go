@@ -131,7 +131,7 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 	defer func() { err = errors.Join(err, c.nodes.Close()) }()
 	t := c.cfg.Timeouts
 	c.deployer, err = deploy.New(deploy.Config{
-		Nodes: c.nodes, Status: t.Describe, Create: t.Create, Release: t.Release, Destroy: t.Destroy, Logger: c.log,
+		Nodes: c.nodes, Status: t.Status, Create: t.Create, Release: t.Release, Destroy: t.Destroy, Logger: c.log,
 	})
 	if err != nil {
 		return err

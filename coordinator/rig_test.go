@@ -63,7 +63,7 @@ type rig struct {
 // a machine that is busy with other tests.
 func quick() coordinator.Timeouts {
 	const d = 1500 * time.Millisecond
-	return coordinator.Timeouts{Describe: d, Create: d, Release: d, Destroy: d, Prepare: d, Cut: d, Persist: d, Finish: d}
+	return coordinator.Timeouts{Status: d, Create: d, Release: d, Destroy: d, Prepare: d, Cut: d, Persist: d, Finish: d}
 }
 
 const mib = 1 << 20

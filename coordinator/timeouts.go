@@ -14,10 +14,10 @@ import (
 // Create and Persist transfer as many bytes as the guests have. They therefore bound the
 // silence of a node: each message from the node restarts the clock.
 type Timeouts struct {
-	Describe time.Duration // to read the state of a node. Default 3s
-	Create   time.Duration // silence while a node creates guests. Default 2m
-	Release  time.Duration // for a node to release its guests. Default 30s
-	Destroy  time.Duration // for a node to destroy its guests. Default 1m
+	Status  time.Duration // to read the state of a node. Default 3s
+	Create  time.Duration // silence while a node creates guests. Default 2m
+	Release time.Duration // for a node to release its guests. Default 30s
+	Destroy time.Duration // for a node to destroy its guests. Default 1m
 
 	Prepare time.Duration // for a node to prepare for the cut. Default 1m
 	Cut     time.Duration // from the cut until a node's guests run again, on top of their pause budget. Default 1m
@@ -55,7 +55,7 @@ type timeout struct {
 
 func (t *Timeouts) fields() []timeout {
 	return []timeout{
-		{"describe", &t.Describe, 3 * time.Second},
+		{"status", &t.Status, 3 * time.Second},
 		{"create", &t.Create, 2 * time.Minute},
 		{"release", &t.Release, 30 * time.Second},
 		{"destroy", &t.Destroy, time.Minute},

@@ -34,13 +34,20 @@ type Coordinator struct {
 
 	NodeLeaseTTL time.Duration `yaml:"node_lease_ttl"`
 	Timeouts     struct {
-		Describe time.Duration `yaml:"describe"`
-		Create   time.Duration `yaml:"create"`
-		Release  time.Duration `yaml:"release"`
-		Destroy  time.Duration `yaml:"destroy"`
-		Prepare  time.Duration `yaml:"prepare"`
-		Cut      time.Duration `yaml:"cut"`
-		Persist  time.Duration `yaml:"persist"`
-		Finish   time.Duration `yaml:"finish"`
+		Timeouts `yaml:",inline"`
+		// Describe is the former name of Status.
+		Describe *time.Duration `yaml:"describe"`
 	} `yaml:"timeouts"`
+}
+
+// Timeouts has the same fields as coordinator.Timeouts.
+type Timeouts struct {
+	Status  time.Duration `yaml:"status"`
+	Create  time.Duration `yaml:"create"`
+	Release time.Duration `yaml:"release"`
+	Destroy time.Duration `yaml:"destroy"`
+	Prepare time.Duration `yaml:"prepare"`
+	Cut     time.Duration `yaml:"cut"`
+	Persist time.Duration `yaml:"persist"`
+	Finish  time.Duration `yaml:"finish"`
 }

@@ -31,8 +31,15 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 	cfg := coordinator.Config{
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
 		Repository: repository.Config{Dir: f.Repository.Dir, Key: key},
-		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, Timeouts: coordinator.Timeouts(f.Timeouts), Logger: log,
+		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 		Etcd: coordinator.Etcd{Endpoints: f.Etcd.Endpoints, Prefix: f.Etcd.Prefix, LeaderTTL: f.Etcd.LeaderTTL, Username: f.Etcd.Username, CompactAfter: f.Etcd.CompactAfter},
+	}
+	if former := f.Timeouts.Describe; former != nil {
+		if f.Timeouts.Status != 0 {
+			return cfg, fault.New(fault.Invalid, "timeouts: describe is the former name of status, and both are set; remove describe")
+		}
+		log.Warn("the key timeouts.describe is now called timeouts.status")
+		cfg.Timeouts.Status = *former
 	}
 	if f.Etcd.PasswordFile != "" {
 		password, err := seal.ReadSecret(f.Etcd.PasswordFile)
