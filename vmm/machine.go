@@ -44,13 +44,13 @@ type Machine interface {
 	// is stopped, but some of its data may not be on disk.
 	Stop(ctx context.Context) error
 
-	// Continue resumes a stopped guest and returns when the monitor reports that it
-	// runs. It is idempotent.
+	// Continue resumes a stopped guest and returns when the monitor has confirmed
+	// that. It is idempotent.
 	//
-	// Errors: ErrIOError if a disk error stops the guest again at once. ErrIncoming if
-	// the machine is still waiting for its device state; it would otherwise start by
-	// itself in the middle of LoadDevices. ErrRan if the guest was stopped through this
-	// handle but is already running. It then keeps running, and whatever was read from
+	// Errors: ErrIOError if a disk error had stopped the guest and does so again at once.
+	// ErrIncoming if the machine is still waiting for its device state; it would otherwise
+	// start by itself in the middle of LoadDevices. ErrRan if the guest was stopped through
+	// this handle but is already running. It then keeps running, and whatever was read from
 	// it since Stop is inconsistent.
 	Continue(ctx context.Context) error
 
@@ -59,7 +59,8 @@ type Machine interface {
 
 	// SaveDevices returns the state of everything except the RAM that Memory lists.
 	//
-	// Preconditions: the guest is stopped, else ErrNotStopped.
+	// Preconditions: the guest is stopped, else ErrNotStopped. If somebody else has
+	// resumed it since Stop, that may only show as ErrRan from Continue.
 	// Postconditions: the guest is still stopped, and RAM will not change until
 	// Continue. It may have changed during the call: copy RAM afterwards.
 	SaveDevices(ctx context.Context) ([]byte, error)

@@ -322,6 +322,8 @@ func TestMachine_Watchdog(t *testing.T) {
 	must(t, m.Continue(t.Context()))
 	must(t, m.Stop(t.Context()))
 	must(t, watchdog.Cont(t.Context()))
+	_, err = m.SaveDevices(t.Context()) // must not hide that the guest runs
+	must(t, err)
 	if err := m.Continue(t.Context()); !errors.Is(err, vmm.ErrRan) {
 		t.Errorf("continue a guest that the watchdog has resumed: %v, want ErrRan", err)
 	}

@@ -43,11 +43,11 @@ func (m *Machine) closeSaver(ctx context.Context) {
 // stopped, because the command also drains block I/O.
 func (m *Machine) Stop(ctx context.Context) error {
 	return m.inTurn(ctx, "stop guest", func() error {
-		_, err := m.command(ctx, "stop", func(s vmm.Status) bool { return s != vmm.StatusRunning && s != vmm.StatusIOError })
+		status, err := m.command(ctx, "stop", func(s vmm.Status) bool { return s != vmm.StatusRunning && s != vmm.StatusIOError })
 		if err != nil {
 			return err
 		}
-		m.stopped.Store(true)
+		m.stopped.Store(status == vmm.StatusPaused)
 		return m.disks.Confirm(ctx)
 	})
 }
@@ -55,6 +55,9 @@ func (m *Machine) Stop(ctx context.Context) error {
 // Continue implements vmm.Machine.
 func (m *Machine) Continue(ctx context.Context) error {
 	return m.inTurn(ctx, "continue guest", func() error {
+		if m.stopped.Load() {
+			return m.endPause(ctx)
+		}
 		incoming, err := m.monitor.Incoming(ctx)
 		if err != nil {
 			return err
@@ -62,38 +65,58 @@ func (m *Machine) Continue(ctx context.Context) error {
 		if incoming {
 			return vmm.ErrIncoming
 		}
-		before, err := m.command(ctx, "cont", func(s vmm.Status) bool { return s == vmm.StatusRunning })
-		if err != nil {
-			return err
-		}
-		ran := m.stopped.Swap(false) && before == vmm.StatusRunning
-		if ran {
-			return vmm.ErrRan
-		}
-		return nil
+		_, err = m.command(ctx, "cont", func(s vmm.Status) bool { return s == vmm.StatusRunning })
+		return err
 	})
 }
 
-// command runs a monitor command and queries the guest's status before and after it. All three
-// commands are sent in one batch, to keep the guest's pause short. An unwanted status after the
-// command means that the guest failed at once, or that somebody else controls it, too.
-func (m *Machine) command(ctx context.Context, name string, wanted func(vmm.Status) bool) (before vmm.Status, err error) {
-	const ask = "query-status"
-	var was, s qmp.RunState
-	if err := m.monitor.Batch(ctx, &qmp.Call{Name: ask, Result: &was}, &qmp.Call{Name: name}, &qmp.Call{Name: ask, Result: &s}); err != nil {
+// endPause resumes a guest that this handle has paused, and checks that nobody else has done so.
+//
+// From Stop to here, we send no command that we can do without. QEMU reads its monitor one byte at
+// a time (monitor_can_read in monitor/monitor.c), with seven system calls for each, so even a
+// query-status adds about 0.5 ms to the pause.
+func (m *Machine) endPause(ctx context.Context) error {
+	var before qmp.RunState
+	if err := m.monitor.Batch(ctx, &qmp.Call{Name: "query-status", Result: &before}, &qmp.Call{Name: "cont"}); err != nil {
+		return err
+	}
+	m.stopped.Store(false)
+	// A disk error can only have stopped a guest that ran.
+	if status := monitor.StatusOf(before); status == vmm.StatusRunning || status == vmm.StatusIOError {
+		return vmm.ErrRan
+	}
+	return nil
+}
+
+// command runs a monitor command and returns the guest's status after it. An unwanted status means
+// that the guest failed at once, or that somebody else controls it, too.
+func (m *Machine) command(ctx context.Context, name string, wanted func(vmm.Status) bool) (vmm.Status, error) {
+	var s qmp.RunState
+	if err := m.monitor.Batch(ctx, &qmp.Call{Name: name}, &qmp.Call{Name: "query-status", Result: &s}); err != nil {
 		return 0, err
 	}
-	before = monitor.StatusOf(was)
 	m.monitor.Saw(s)
-	status := monitor.StatusOf(s)
-	switch {
+	switch status := monitor.StatusOf(s); {
 	case wanted(status):
-		return before, nil
+		return status, nil
 	case status == vmm.StatusIOError:
-		return before, vmm.ErrIOError
+		return status, vmm.ErrIOError
 	default:
-		return before, fmt.Errorf("the monitor accepted %s, but the guest is %s (%s)", name, status, s.Status)
+		return status, fmt.Errorf("the monitor accepted %s, but the guest is %s (%s)", name, status, s.Status)
 	}
+}
+
+// checkStopped returns vmm.ErrNotStopped unless the guest is paused. It asks QEMU only if this handle
+// has not paused the guest. If somebody else has resumed it since, Continue returns ErrRan.
+func (m *Machine) checkStopped(ctx context.Context) error {
+	if m.stopped.Load() {
+		return nil
+	}
+	now, err := m.monitor.State(ctx)
+	if err != nil {
+		return err
+	}
+	return monitor.CheckPaused(now)
 }
 
 // ReadySave prepares the next SaveDevices, to shorten the guest's pause. It returns an error if
@@ -112,6 +135,9 @@ func (m *Machine) ReadySave(ctx context.Context) error {
 // inactive until Continue.
 func (m *Machine) SaveDevices(ctx context.Context) (state []byte, err error) {
 	err = m.inTurn(ctx, "save devices of guest", func() error {
+		if err := m.checkStopped(ctx); err != nil {
+			return err
+		}
 		if err := m.owner.stillSavable(ctx, m.monitor); err != nil {
 			return err
 		}
@@ -172,17 +198,10 @@ type diskSnapshot struct {
 	machine *Machine
 }
 
-// Fix implements vmm.DiskSnapshot. It asks QEMU for the guest's status only if this handle has not
-// stopped the guest. If somebody else has resumed it since, Continue returns ErrRan.
+// Fix implements vmm.DiskSnapshot.
 func (s diskSnapshot) Fix(ctx context.Context) error {
-	if !s.machine.stopped.Load() {
-		status, err := s.machine.Status(ctx)
-		if err == nil && status == vmm.StatusRunning {
-			err = vmm.ErrNotStopped
-		}
-		if err != nil {
-			return err
-		}
+	if err := s.machine.checkStopped(ctx); err != nil {
+		return err
 	}
 	return s.Snapshot.Fix(ctx)
 }

@@ -14,7 +14,6 @@ import (
 	"fermata/vmm"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/ramblock"
-	"fermata/vmm/qmp"
 )
 
 // Machine holds what we must know about a machine to save and load its devices.
@@ -40,7 +39,8 @@ type Machine struct {
 type Saver interface {
 	// Ready prepares the next Save, to shorten the guest's pause.
 	Ready(ctx context.Context) error
-	// Save returns the device state. The guest must be stopped, else vmm.ErrNotStopped.
+	// Save returns the device state. The guest must be paused. QEMU would stop a running guest
+	// by itself, but at a different instant than the other guests of the cluster.
 	Save(ctx context.Context) ([]byte, error)
 	// Close releases the resources that are kept for the next Save.
 	Close(ctx context.Context)
@@ -48,16 +48,6 @@ type Saver interface {
 
 // cleanupTime limits how long we clean up in QEMU after a failed call.
 const cleanupTime = 2 * time.Second
-
-// checkStopped returns vmm.ErrNotStopped unless the guest is paused. QEMU would stop a running
-// guest by itself, save it and resume it, but at a different instant than the other guests of
-// the cluster.
-func checkStopped(s qmp.RunState) error {
-	if monitor.StatusOf(s) != vmm.StatusPaused {
-		return fmt.Errorf("%w: it is %s", vmm.ErrNotStopped, s.Status)
-	}
-	return nil
-}
 
 // ignoreShared sets whether migrations omit shared RAM.
 func (m Machine) ignoreShared(ctx context.Context, on bool) error {

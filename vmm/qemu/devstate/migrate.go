@@ -11,6 +11,7 @@ import (
 
 	"fermata/protocol/wait"
 	"fermata/vmm"
+	"fermata/vmm/qemu/monitor"
 )
 
 // Intervals for polling whether a migration has completed, once its stream has ended.
@@ -45,7 +46,7 @@ func (migrationSaver) Close(context.Context) {}
 func (m migrationSaver) Save(ctx context.Context) ([]byte, error) {
 	now, err := m.Monitor.State(ctx)
 	if err == nil {
-		err = checkStopped(now)
+		err = monitor.CheckPaused(now) // a migration leaves the guest paused, which would hide that it ran
 	}
 	if err != nil {
 		return nil, err

@@ -121,21 +121,13 @@ func (s *xenSaver) Save(ctx context.Context) ([]byte, error) {
 	if err := s.file.empty(); err != nil {
 		return nil, err
 	}
-	var now qmp.RunState
 	var blocks string
-	asked := &qmp.Call{Name: "query-status", Result: &now}
 	saved := &qmp.Call{Name: "xen-save-devices-state", Arguments: map[string]any{
 		"filename": fmt.Sprintf("/dev/fdset/%d", s.file.set.ID),
 		"live":     false, // keeps block devices active
 	}}
 	listed := &qmp.Call{Name: "human-monitor-command", Arguments: map[string]string{"command-line": ramblock.ListCommand}, Result: &blocks}
-	err := s.Monitor.Batch(ctx, asked, saved, listed)
-	if asked.Err == nil {
-		s.Monitor.Saw(now)
-		if err := checkStopped(now); err != nil {
-			return nil, err
-		}
-	}
+	err := s.Monitor.Batch(ctx, saved, listed)
 	if err != nil {
 		return nil, err
 	}

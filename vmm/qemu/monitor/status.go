@@ -59,6 +59,14 @@ func StatusOf(s qmp.RunState) vmm.Status {
 	}
 }
 
+// CheckPaused returns vmm.ErrNotStopped unless a guest in this run state is paused.
+func CheckPaused(s qmp.RunState) error {
+	if StatusOf(s) != vmm.StatusPaused {
+		return fmt.Errorf("%w: it is %s", vmm.ErrNotStopped, s.Status)
+	}
+	return nil
+}
+
 // FailureOf returns why a guest in this run state has vmm.StatusFailed, worded to follow its name. It
 // returns "" for any other status, and for states that end by themselves.
 func FailureOf(s qmp.RunState) string {
