@@ -213,20 +213,17 @@ func (g *subject) track(budget *capture.Budget) *capture.Tracker {
 	return tr
 }
 
-// memory returns the content of the guest's memory.
-func (g *subject) memory() []byte {
+// readMemory fills b with the content of the guest's memory.
+func (g *subject) readMemory(b []byte) {
 	g.t.Helper()
-	mem := g.Memory()[0]
-	f, err := os.Open(mem.Path)
+	f, err := os.Open(g.Memory()[0].Path)
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	defer f.Close()
-	b := make([]byte, mem.Size)
 	if _, err := io.ReadFull(f, b); err != nil {
 		g.t.Fatal(err)
 	}
-	return b
 }
 
 // setMemory writes b to the guest's memory file. It maps the file, because files on hugetlbfs do not
@@ -288,8 +285,8 @@ func (s *store) remove() {
 	s.repo = nil
 }
 
-// put stores a cut and reads the image back, using only the packs of this cut.
-func (s *store) put(c *capture.Snapshot, epoch int, audit bool) (*repository.Image, []byte) {
+// put stores a cut. The returned function reads the image back, using only the packs of this cut.
+func (s *store) put(c *capture.Snapshot, epoch int, audit bool) (image *repository.Image, readBack func(into bytesAt)) {
 	s.t.Helper()
 	ctx := s.t.Context()
 	src, err := c.Source("ram0")
@@ -300,7 +297,7 @@ func (s *store) put(c *capture.Snapshot, epoch int, audit bool) (*repository.Ima
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	image, err := w.PutImage(ctx, src, repository.PutOptions{Base: s.base, Audit: audit})
+	image, err = w.PutImage(ctx, src, repository.PutOptions{Base: s.base, Audit: audit})
 	if err != nil {
 		s.t.Fatal(errors.Join(err, w.Abort()))
 	}
@@ -309,15 +306,17 @@ func (s *store) put(c *capture.Snapshot, epoch int, audit bool) (*repository.Ima
 		s.t.Fatal(err)
 	}
 	s.used++
-	r, err := s.repo.NewReader(ctx, res.Packs)
-	if err != nil {
-		s.t.Fatal(err)
+	return image, func(into bytesAt) {
+		s.t.Helper()
+		r, err := s.repo.NewReader(ctx, res.Packs)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		clear(into) // pages of zeros are not written
+		if err := r.ReadImage(ctx, image.Ref, into, repository.ReadOptions{}); err != nil {
+			s.t.Fatal(err)
+		}
 	}
-	got := make(bytesAt, src.Size())
-	if err := r.ReadImage(ctx, image.Ref, got, repository.ReadOptions{}); err != nil {
-		s.t.Fatal(err)
-	}
-	return image, got
 }
 
 // differ fails the test if a page of got differs from want.
@@ -465,6 +464,7 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 	t.Cleanup(s.remove)
 	var total capture.Stats
 	var worst time.Duration
+	want, got := make([]byte, g.config.MemoryBytes), make([]byte, g.config.MemoryBytes)
 	for round := 1; round <= rounds; round++ {
 		s.freshen()
 		audit := rand.IntN(8) == 0
@@ -488,7 +488,7 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 			t.Fatal(err)
 		}
 		worst = max(worst, time.Since(begun))
-		want := g.memory()
+		g.readMemory(want)
 		again, err := g.SaveDevices(ctx)
 		if err != nil {
 			t.Fatal(err)
@@ -511,8 +511,7 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 		if err := g.Continue(ctx); err != nil {
 			t.Fatal(err)
 		}
-		image, got := s.put(c, round, audit)
-		differ(t, got, want)
+		image, readBack := s.put(c, round, audit)
 		st := c.Stats()
 		total.WriteFaults += st.WriteFaults
 		total.LongestWait = max(total.LongestWait, st.LongestWait)
@@ -524,8 +523,17 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 			c.Keep()
 			s.base = image
 		}
+		// The capture is over. The guest would only take processors from the comparison.
+		if err := g.Stop(ctx); err != nil {
+			t.Fatal(err)
+		}
+		readBack(got)
+		differ(t, got, want)
 		if toRevive {
 			revive(t, g, got, devices, disks)
+		}
+		if err := g.Continue(ctx); err != nil {
+			t.Fatal(err)
 		}
 		time.Sleep(time.Duration(rand.IntN(200)) * time.Millisecond) // so that cuts come at random times
 	}
