@@ -24,9 +24,10 @@ import (
 // Console holds the kernel's parameters. With quiet, kernel messages do not interrupt the
 // guests' lines. With panic=-1 and reboot=t, a guest resets at once after a panic, which ends
 // QEMU if it runs with -no-reboot. no_timer_check turns off a check that can fail when an
-// emulated processor has to wait for one of the host. cryptomgr.notests skips self-tests that take a
-// tenth of the time to boot.
-const Console = "console=ttyS0 quiet panic=-1 reboot=t no_timer_check cryptomgr.notests"
+// emulated processor has to wait for one of the host. The other parameters shorten the boot: they
+// skip self-tests, the set-up of tracing, and defences that an emulated processor does not need.
+const Console = "console=ttyS0 quiet panic=-1 reboot=t no_timer_check cryptomgr.notests mitigations=off rodata=off " +
+	"initcall_blacklist=tracer_init_tracefs,trace_eval_init,slab_sysfs_init,ftrace_check_for_weak_functions"
 
 // ImageFiles returns the paths of the guests' kernel and RAM disk. dir is the directory in which
 // "make guests" has put them.

@@ -27,7 +27,7 @@ import (
 // linuxMemory is enough for the guest image, and for OVMF.
 const linuxMemory = 160 << 20
 
-const linuxCmdline = "console=ttyS0 fermata.role=idle fermata.tick=200 unknown_nmi_panic"
+const linuxCmdline = "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off fermata.role=idle fermata.tick=200 unknown_nmi_panic"
 
 func linuxImage(t *testing.T) (kernel, initrd string) {
 	t.Helper()
