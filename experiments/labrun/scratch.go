@@ -10,7 +10,20 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"fermata/experiments/guests"
+	"fermata/experiments/result"
 )
+
+// Begin checks that this machine can run a Scratch with the guests in guestDir, and has the other
+// programs that an experiment needs. It returns the experiment's result, still without rows.
+func Begin[R any](ctx context.Context, name, guestDir string, programs ...string) (result.Document[R], error) {
+	kernel, initrd := guests.ImageFiles(guestDir)
+	if err := result.Need(append([]string{result.QEMU, Setpriv, "go"}, programs...), kernel, initrd); err != nil {
+		return result.Document[R]{}, err
+	}
+	return result.New[R](ctx, name)
+}
 
 // Build builds the fermata binary of the working directory's module and writes it to path. The
 // build tag failpoints adds failpoints. The binary has no debugging information, which halves

@@ -15,7 +15,6 @@ import (
 	"os"
 	"strconv"
 
-	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -78,11 +77,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	kernel, initrd := guests.ImageFiles(o.guestDir)
-	if err := result.Need([]string{result.QEMU, labrun.Setpriv, "go"}, kernel, initrd); err != nil {
-		return err
-	}
-	doc, err := result.New[row](ctx, name)
+	doc, err := labrun.Begin[row](ctx, name, o.guestDir)
 	if err != nil {
 		return err
 	}

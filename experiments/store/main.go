@@ -110,11 +110,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err != nil {
 		return err
 	}
-	kernel, initrd := guests.ImageFiles(o.guestDir)
-	if err := result.Need([]string{result.QEMU, labrun.Setpriv, "go", "restic", "borg", "zstd", "qemu-img"}, kernel, initrd); err != nil {
-		return err
-	}
-	doc, err := result.New[row](ctx, name)
+	doc, err := labrun.Begin[row](ctx, name, o.guestDir, "restic", "borg", "zstd", "qemu-img")
 	if err != nil {
 		return err
 	}
