@@ -92,13 +92,14 @@ func root(t *testing.T) string {
 	return dir
 }
 
-func moduleRoot() (string, error) {
+// moduleRoot asks the go command only once, because tests need the root for each file.
+var moduleRoot = sync.OnceValues(func() (string, error) {
 	out, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
 		return "", err
 	}
 	return filepath.Dir(strings.TrimSpace(string(out))), nil
-}
+})
 
 // files lists all tracked files, and new ones that git does not ignore, relative to the root.
 func files(t *testing.T) []string {
