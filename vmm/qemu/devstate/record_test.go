@@ -26,11 +26,11 @@ func TestRecord_EveryBitCounts(t *testing.T) {
 		t.Fatalf("decoded %+v, %v, want the encoded state", s, err)
 	}
 	for i := range len(record) * 8 {
-		damaged := bytes.Clone(record)
-		damaged[i/8] ^= 1 << (i % 8)
-		if _, err := decodeRecord(damaged); !errors.Is(err, vmm.ErrCorrupt) {
+		record[i/8] ^= 1 << (i % 8)
+		if _, err := decodeRecord(record); !errors.Is(err, vmm.ErrCorrupt) {
 			t.Fatalf("bit %d flipped: %v, want ErrCorrupt", i, err)
 		}
+		record[i/8] ^= 1 << (i % 8)
 	}
 	for n := range len(record) {
 		if _, err := decodeRecord(record[:n]); !errors.Is(err, vmm.ErrCorrupt) {
