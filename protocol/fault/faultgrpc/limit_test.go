@@ -1,8 +1,8 @@
 package faultgrpc_test
 
 import (
-	"fmt"
 	"net"
+	"slices"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -43,11 +43,9 @@ func TestLimits_TakeThePacksOfTheLargestCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for _, n := range []int{130_000, 400_000, 1_000_000} {
-		req := &api.CreateGuestsRequest{Cluster: "c"}
-		for i := range n {
-			req.Packs = append(req.Packs, fmt.Sprintf("%032x", i))
-		}
+	packs := slices.Repeat([]string{"0123456789abcdef0123456789abcdef"}, 1_000_000)
+	for _, n := range []int{130_000, 400_000, len(packs)} {
+		req := &api.CreateGuestsRequest{Cluster: "c", Packs: packs[:n]}
 		stream, err := api.NewNodeClient(conn).CreateGuests(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)
