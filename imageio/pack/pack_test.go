@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"syscall"
 	"testing"
 
@@ -339,4 +340,14 @@ func FuzzDecodeRun(f *testing.F) {
 			t.Fatalf("decoded %d bytes, want %d", len(raw), rawLen)
 		}
 	})
+}
+
+func TestWriter_SmallPackNeedsLittleMemory(t *testing.T) {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	writePack(t, crashfs.New(1), pages(1))
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; n >= writeChunk {
+		t.Errorf("a pack of one page allocated %d bytes, want less than %d", n, writeChunk)
+	}
 }

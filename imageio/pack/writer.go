@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"fermata/imageio/seal"
 	"fermata/imageio/vfs"
@@ -13,6 +14,10 @@ import (
 // writeChunk is the size of all writes but the last. It is a multiple of the
 // stripe size of parallel file systems, and all writes begin at multiples of it.
 const writeChunk = 1 << 20
+
+// smallPack is the size up to which the buffer of a pack grows as needed. A larger pack gets
+// the whole buffer at once, because growing step by step would allocate several times as much.
+const smallPack = writeChunk / 8
 
 // Writer appends runs to a new pack. After an error, all later calls return the
 // same error.
@@ -61,7 +66,7 @@ func Create(fsys vfs.FS, temp, final string, h Header, opt Options) (*Writer, er
 	return &Writer{
 		fs: fsys, temp: temp, final: final, file: file, domain: opt.Domain, header: header,
 		trailer: Trailer{Header: h}, offset: int64(len(header)),
-		buf: append(make([]byte, 0, writeChunk+MaxRunBytes), header...),
+		buf: bytes.Clone(header),
 	}, nil
 }
 
@@ -101,6 +106,9 @@ func (w *Writer) Append(run Encoded, objects []Object) error {
 		w.trailer.Objects = append(w.trailer.Objects, o)
 	}
 	w.offset += int64(len(run.Stored))
+	if w.offset > smallPack {
+		w.buf = slices.Grow(w.buf, writeChunk+MaxRunBytes-len(w.buf))
+	}
 	w.buf = append(w.buf, run.Stored...)
 	if len(w.buf) >= writeChunk {
 		return w.flush(len(w.buf) / writeChunk * writeChunk)
