@@ -195,7 +195,7 @@ func (c *Compaction) Write(round manifest.Round, fill func(*Output) error) (Pack
 	}
 	target := c.r.Config().RunBytes
 	out := &Output{
-		w: w, encoder: c.encoder, written: map[object.ID]bool{}, compressed: make([]byte, pack.MaxStoredLen(pack.MaxRunBytes)),
+		w: w, encoder: c.encoder, written: map[object.ID]bool{}, compressed: make([]byte, pack.MaxStoredLen(target)),
 		pages: pack.Builder{Target: target}, nodes: pack.Builder{Target: target},
 	}
 	err = fill(out)
