@@ -102,6 +102,9 @@ func searchCode(pid int, maps []byte) (c code, err error) {
 	if plain[0] == 0 {
 		return c, fmt.Errorf("%w: no system call instruction in its vDSO", ErrUnsupported)
 	}
+	if shadowStack(pid) || smallStacks(pid) {
+		return code{call: plain[0]}, nil
+	}
 	left := uint64(maxCode)
 	at := make([]uint64, 3)
 	for _, s := range append(libraries, others...) {
@@ -114,13 +117,10 @@ func searchCode(pid int, maps []byte) (c code, err error) {
 		}
 		c.call, c.sigreturn = at[0], max(at[1], at[2])
 		if c.call != 0 && c.sigreturn != 0 {
-			break
+			return c, nil
 		}
 	}
-	if c.call == 0 || c.sigreturn == 0 || shadowStack(pid) || smallStacks(pid) {
-		return code{call: plain[0]}, nil
-	}
-	return c, nil
+	return code{call: plain[0]}, nil
 }
 
 // smallStacks reports whether this is a Go program. Its goroutines have small stacks next
