@@ -192,13 +192,13 @@ func dieTracing(t *testing.T, pid int, check func(place int)) int {
 // computes all the time.
 func TestWith_DiesWithoutHarm_Computation(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
-	const steps = 2_500_000 // takes longer than all tracers
-	want := 0
-	for i := range steps {
-		want = (want*31 + i) % 1000003
-	}
-	shell := exec.Command("dash", "-c", fmt.Sprintf(
-		`i=0 s=0; while [ $i -lt %d ]; do s=$(( (s*31+i) %% 1000003 )); i=$((i+1)); done; echo $s`, steps))
+	// The shell computes until dir is gone. It checks that only now and then, so that tracers
+	// rarely find it in a system call.
+	const script = `i=0 s=0
+		until [ $((i % 10000)) = 9999 ] && [ ! -e "$0" ]; do s=$(( (s*31+i) % 1000003 )); i=$((i+1)); done
+		echo $i $s`
+	dir := t.TempDir()
+	shell := exec.CommandContext(t.Context(), "dash", "-c", script, dir)
 	var out strings.Builder
 	shell.Stdout = &out
 	if err := shell.Start(); err != nil {
@@ -208,8 +208,21 @@ func TestWith_DiesWithoutHarm_Computation(t *testing.T) {
 	for range times(10) {
 		places += dieTracing(t, shell.Process.Pid, func(int) {})
 	}
-	if err := shell.Wait(); err != nil || strings.TrimSpace(out.String()) != fmt.Sprint(want) {
-		t.Errorf("the shell printed %q, %v; want %d", out.String(), err, want)
+	if err := os.Remove(dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := shell.Wait(); err != nil {
+		t.Fatalf("the shell: %v", err)
+	}
+	var steps, got, want int
+	if _, err := fmt.Sscan(out.String(), &steps, &got); err != nil || steps%10000 != 9999 {
+		t.Fatalf("the shell printed %q, %v; want its last step and its result", out.String(), err)
+	}
+	for i := range steps {
+		want = (want*31 + i) % 1000003
+	}
+	if got != want {
+		t.Errorf("the shell computed %d in %d steps, want %d", got, steps, want)
 	}
 	if places < times(10)*5 {
 		t.Errorf("%d tracers have died, want at least %d", places, times(10)*5)
