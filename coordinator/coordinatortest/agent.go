@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 
@@ -135,6 +136,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, <-served)
 }
 
+// retryPause is how long the agent waits after a registration has failed.
+const retryPause = 20 * time.Millisecond
+
 // register registers the node with one coordinator, or the next after a failure, until ctx
 // ends.
 func (a *Agent) register(ctx context.Context) error {
@@ -142,13 +146,16 @@ func (a *Agent) register(ctx context.Context) error {
 	if a.cfg.Identity != nil {
 		creds = a.cfg.Identity.DialOption(identity.RoleCoordinator, "")
 	}
+	// Tests start agents before their coordinator, and by default gRPC dials again only after a second.
+	redial := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
+	redial.Backoff.BaseDelay = retryPause
 	var conns []*grpc.ClientConn
 	for _, address := range a.cfg.Coordinators {
 		target := address
 		if !strings.HasPrefix(address, "unix:") {
 			target = "passthrough:///" + address
 		}
-		conn, err := grpc.NewClient(target, append(faultgrpc.DialOptions(), creds)...)
+		conn, err := grpc.NewClient(target, append(faultgrpc.DialOptions(), creds, grpc.WithConnectParams(redial))...)
 		if err != nil {
 			return err
 		}
@@ -156,7 +163,7 @@ func (a *Agent) register(ctx context.Context) error {
 		conns = append(conns, conn)
 	}
 	for next := 0; ctx.Err() == nil && len(conns) > 0; {
-		wait := 20 * time.Millisecond
+		wait := retryPause
 		reply, err := api.NewRegistryClient(conns[next]).Register(ctx, &api.RegisterRequest{Node: a.info(), NewestFences: a.newestFences()})
 		if err == nil {
 			wait = time.Duration(reply.GetLeaseTtlMs()) * time.Millisecond / 3
