@@ -95,11 +95,25 @@ func newLoneRig(t *testing.T, nodes ...string) *rig {
 	if l.repo, err = repository.Create(t.Context(), l.repoConfig()); err != nil {
 		t.Fatal(err)
 	}
+	l.removePackDirs()
 	l.wipe()
 	for _, name := range nodes {
 		l.addAgent(name)
 	}
 	return l
+}
+
+// removePackDirs removes the 256 empty directories for packs. Each round lists them on each node,
+// which would take much of a test's time. A writer creates the directories that it needs.
+func (l *rig) removePackDirs() {
+	l.t.Helper()
+	dirs, err := filepath.Glob(filepath.Join(l.repoDir(), "packs", "??"))
+	for _, dir := range dirs {
+		err = errors.Join(err, os.Remove(dir))
+	}
+	if err != nil {
+		l.t.Fatal(err)
+	}
 }
 
 func (l *rig) repoDir() string { return filepath.Join(l.dir, "repository") }
