@@ -23,21 +23,28 @@ endef
 # How long each fuzz target runs.
 FUZZTIME ?= 10s
 
-# Packages that are tested in full. Two run at a time, because most tests with guests leave a
-# processor idle. The slowest come first, so that none runs alone at the end. The coordinator is
-# missing: all its tests are quick ones, which run under the race detector.
-FULL := ./experiments/trials ./experiments/... ./vmm/... ./imageio/... ./nodeagent/... ./protocol/... ./cmd/...
-
-# Packages with concurrent code, whose quick tests run under the race detector. They run with
-# failpoints, so that tests can hold, fail and kill the code at each of its steps. The tests in
-# SEQUENTIAL use a single goroutine and would take minutes.
-CONCURRENT := ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
+# Packages with concurrent code are tested under the race detector. They are built with failpoints,
+# so that tests can hold, fail and kill the code at each of its steps.
+CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
 	./cmd/internal/lab ./cmd/internal/progress ./cmd/internal/remote \
-	./vmm/qemu/... ./vmm/qmp ./vmm/nbd ./vmm/uffd ./protocol/wait \
-	./protocol/failpoint ./protocol/fault/faultgrpc ./protocol/identity ./protocol/mustrun \
-	./imageio/index ./imageio/pack ./imageio/packstore ./imageio/prune \
-	./imageio/repository ./imageio/transfer ./imageio/tree ./imageio/vfs/...
+	./vmm/qmp ./vmm/nbd ./vmm/uffd ./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
+	./imageio/packstore ./imageio/prune ./imageio/transfer ./imageio/tree ./imageio/vfs/...
+
+# These packages are concurrent, too, but have tests that are too slow for the race detector or need
+# a build without failpoints. Their quick tests run a second time under the race detector, except
+# for those in SEQUENTIAL, which use a single goroutine and would take minutes.
+TWICE := ./imageio/repository ./nodeagent/capture ./imageio/index ./imageio/pack \
+	./protocol/failpoint ./protocol/mustrun
 SEQUENTIAL := CrashAnywhere|FlippedByte|^TestPrune_Beside|BytesAnObject
+
+# Every package is in one of these two lists. Two packages are tested at a time, because most tests
+# with guests leave a processor idle. The slowest come first, so that none runs alone at the end.
+RACED = $(filter-out $(shell $(GO) list $(TWICE)),$(shell $(GO) list $(CONCURRENT)))
+PLAIN = $(filter-out $(RACED),$(shell $(GO) list ./experiments/trials ./experiments/... ./imageio/... ./...))
+
+# By default, the race detector sleeps for a second when a process exits, and maps new shadow memory
+# for each large allocation.
+export GORACE ?= atexit_sleep_ms=0 clear_shadow_mmap_threshold=4294967296
 
 GENERATED := fermata.pb.go fermata_grpc.pb.go
 
@@ -57,14 +64,15 @@ demo-control: setup build ## the same without frames in flight, to show that the
 check: fmt-check vet ## check formatting, vet, staticcheck and quick tests: before every commit
 	$(GO) test -short ./...
 
-TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m
+TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m -vet=off -p 2
 
 .PHONY: test
 test: setup build vet ## set up the machine, then run every test; none may be skipped
 	$(say-kvm)
 	@status=0; \
-	$(TEST) -vet=off -p 2 $(FULL) || status=1; \
-	$(TEST) -vet=off -race -short -tags failpoints -p 2 -skip '$(SEQUENTIAL)' $(CONCURRENT) || status=1; \
+	$(TEST) -race -tags failpoints $(RACED) || status=1; \
+	$(TEST) -race -tags failpoints -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
+	$(TEST) $(PLAIN) || status=1; \
 	exit $$status
 	$(say-kvm)
 
