@@ -50,7 +50,7 @@ type Machine interface {
 	// Errors: ErrIOError if a disk error had stopped the guest and does so again at once.
 	// ErrIncoming if the machine is still waiting for its device state; it would otherwise
 	// start by itself in the middle of LoadDevices. ErrRan if the guest was stopped through
-	// this handle but is already running. It then keeps running, and whatever was read from
+	// this handle but has run since. It is resumed all the same, but whatever was read from
 	// it since Stop is inconsistent.
 	Continue(ctx context.Context) error
 
@@ -59,8 +59,7 @@ type Machine interface {
 
 	// SaveDevices returns the state of everything except the RAM that Memory lists.
 	//
-	// Preconditions: the guest is stopped, else ErrNotStopped. If somebody else has
-	// resumed it since Stop, that may only show as ErrRan from Continue.
+	// Preconditions: the guest is stopped, else ErrNotStopped.
 	// Postconditions: the guest is still stopped, and RAM will not change until
 	// Continue. It may have changed during the call: copy RAM afterwards.
 	SaveDevices(ctx context.Context) ([]byte, error)

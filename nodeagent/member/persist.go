@@ -28,7 +28,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	}
 	for _, g := range s.guests {
 		if g.ran { // its saved state is not consistent
-			return nil, fault.New(fault.Deadline, "guest %s ran before it was saved: pause budget of %s is used up", g.Spec.Name, s.budget)
+			return nil, fault.New(fault.Deadline, "guest %s ran before it was saved: another program resumed it, or its pause budget of %s is used up", g.Spec.Name, s.budget)
 		}
 	}
 	if err := s.each(ctx, "persist", s.open); err != nil {

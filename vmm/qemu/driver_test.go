@@ -305,6 +305,29 @@ func TestLaunch_CancelLeavesNothing(t *testing.T) {
 	}
 }
 
+// TestPause_NoticesThatTheGuestRan: somebody else resumes a paused guest, and may pause it again.
+func TestPause_NoticesThatTheGuestRan(t *testing.T) {
+	m := launch(t, smallConfig(t, "disturbed"))
+	must(t, m.Continue(t.Context()))
+	other, err := qmp.Dial(t.Context(), m.State().WatchdogPath)
+	must(t, err)
+	defer other.Close()
+	for _, pausedAgain := range []bool{false, true} {
+		must(t, m.Stop(t.Context()))
+		must(t, other.Cont(t.Context()))
+		if pausedAgain {
+			must(t, other.Stop(t.Context()))
+		}
+		if _, err := m.SaveDevices(t.Context()); !errors.Is(err, vmm.ErrNotStopped) {
+			t.Errorf("paused again %t: save: %v, want ErrNotStopped", pausedAgain, err)
+		}
+		if err := m.Continue(t.Context()); !errors.Is(err, vmm.ErrRan) {
+			t.Errorf("paused again %t: continue: %v, want ErrRan", pausedAgain, err)
+		}
+		wantStatus(t, m, vmm.StatusRunning)
+	}
+}
+
 // TestMachine_Watchdog checks that a second client can control the guest while the first
 // is connected, and that the first client notices both that and the end of QEMU.
 func TestMachine_Watchdog(t *testing.T) {
@@ -322,8 +345,6 @@ func TestMachine_Watchdog(t *testing.T) {
 	must(t, m.Continue(t.Context()))
 	must(t, m.Stop(t.Context()))
 	must(t, watchdog.Cont(t.Context()))
-	_, err = m.SaveDevices(t.Context()) // must not hide that the guest runs
-	must(t, err)
 	if err := m.Continue(t.Context()); !errors.Is(err, vmm.ErrRan) {
 		t.Errorf("continue a guest that the watchdog has resumed: %v, want ErrRan", err)
 	}

@@ -60,7 +60,7 @@ type Machine struct {
 	turn  *semaphore.Weighted
 	saver devstate.Saver // guarded by turn
 
-	stopped atomic.Bool // this handle has stopped the guest and not resumed it; changed under turn
+	pause atomic.Pointer[monitor.Pause] // from this handle's Stop to its Continue, else nil; changed under turn
 }
 
 // newMachine returns a handle on the machine of s. It takes ownership of proc and mon.

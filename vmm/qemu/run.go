@@ -47,7 +47,13 @@ func (m *Machine) Stop(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.stopped.Store(status == vmm.StatusPaused)
+		var pause *monitor.Pause
+		if status == vmm.StatusPaused {
+			if pause, err = m.monitor.WatchPause(ctx); err != nil {
+				return err
+			}
+		}
+		m.pause.Store(pause)
 		return m.disks.Confirm(ctx)
 	})
 }
@@ -55,8 +61,8 @@ func (m *Machine) Stop(ctx context.Context) error {
 // Continue implements vmm.Machine.
 func (m *Machine) Continue(ctx context.Context) error {
 	return m.inTurn(ctx, "continue guest", func() error {
-		if m.stopped.Load() {
-			return m.endPause(ctx)
+		if pause := m.pause.Load(); pause != nil {
+			return m.endPause(ctx, pause)
 		}
 		incoming, err := m.monitor.Incoming(ctx)
 		if err != nil {
@@ -71,18 +77,13 @@ func (m *Machine) Continue(ctx context.Context) error {
 }
 
 // endPause resumes a guest that this handle has paused, and checks that nobody else has done so.
-//
-// From Stop to here, we send no command that we can do without. QEMU reads its monitor one byte at
-// a time (monitor_can_read in monitor/monitor.c), with seven system calls for each, so even a
-// query-status adds about 0.5 ms to the pause.
-func (m *Machine) endPause(ctx context.Context) error {
+func (m *Machine) endPause(ctx context.Context, pause *monitor.Pause) error {
 	var before qmp.RunState
 	if err := m.monitor.Batch(ctx, &qmp.Call{Name: "query-status", Result: &before}, &qmp.Call{Name: "cont"}); err != nil {
 		return err
 	}
-	m.stopped.Store(false)
-	// A disk error can only have stopped a guest that ran.
-	if status := monitor.StatusOf(before); status == vmm.StatusRunning || status == vmm.StatusIOError {
+	m.pause.Store(nil)
+	if before.Running || monitor.FailureOf(before) != "" || pause.Resumes() > 1 { // one is ours
 		return vmm.ErrRan
 	}
 	return nil
@@ -106,10 +107,10 @@ func (m *Machine) command(ctx context.Context, name string, wanted func(vmm.Stat
 	}
 }
 
-// checkStopped returns vmm.ErrNotStopped unless the guest is paused. It asks QEMU only if this handle
-// has not paused the guest. If somebody else has resumed it since, Continue returns ErrRan.
+// checkStopped returns vmm.ErrNotStopped unless the guest is paused. During this handle's pause, it
+// relies on events. Continue returns ErrRan if one of them was still on its way.
 func (m *Machine) checkStopped(ctx context.Context) error {
-	if m.stopped.Load() {
+	if pause := m.pause.Load(); pause != nil && pause.Lasts() {
 		return nil
 	}
 	now, err := m.monitor.State(ctx)
@@ -141,8 +142,13 @@ func (m *Machine) SaveDevices(ctx context.Context) (state []byte, err error) {
 		if err := m.owner.stillSavable(ctx, m.monitor); err != nil {
 			return err
 		}
-		state, err = m.saver.Save(ctx)
-		return err
+		if state, err = m.saver.Save(ctx); err != nil {
+			return err
+		}
+		if pause := m.pause.Load(); pause != nil && pause.Resumes() > 0 {
+			return fmt.Errorf("%w: somebody else has resumed it", vmm.ErrNotStopped)
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, err

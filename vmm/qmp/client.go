@@ -47,10 +47,11 @@ type Client struct {
 	conn     *net.UnixConn // immutable
 	greeting Greeting      // immutable after New
 
-	events chan Event    // only the reader sends to it and closes it
-	missed atomic.Uint64 // events dropped because the queue was full
-	done   chan struct{} // closed by the reader when it has ended
-	reader sync.WaitGroup
+	events  chan Event    // only the reader sends to it and closes it
+	missed  atomic.Uint64 // events dropped because the queue was full
+	resumes atomic.Uint64 // RESUME events, including dropped ones
+	done    chan struct{} // closed by the reader when it has ended
+	reader  sync.WaitGroup
 
 	sending *semaphore.Weighted // weight 1; held to write to conn
 
@@ -146,6 +147,10 @@ func (c *Client) Events() <-chan Event { return c.events }
 // Missed returns the number of dropped events. If it has grown, the subscriber
 // must query the state that it follows.
 func (c *Client) Missed() uint64 { return c.missed.Load() }
+
+// Resumes returns how often the guest has been resumed during this connection, by anybody. When a
+// command returns, the count includes everything that happened before QEMU replied.
+func (c *Client) Resumes() uint64 { return c.resumes.Load() }
 
 // Done returns a channel that is closed when the connection has ended.
 func (c *Client) Done() <-chan struct{} { return c.done }
@@ -327,6 +332,9 @@ func (c *Client) read(in *lines) {
 func (c *Client) take(m message) error {
 	switch m.kind {
 	case kindEvent:
+		if m.event.Name == "RESUME" {
+			c.resumes.Add(1)
+		}
 		select {
 		case c.events <- m.event:
 		default:
