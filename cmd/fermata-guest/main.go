@@ -41,7 +41,7 @@ Commands:
 
 Memory for hide and show:
   --pid PID --address ADDRESS --bytes N
-        whole pages of a process; write to them and lock them (mlock) before;
+        whole pages of a process; first write to them and lock them (mlock);
         they must not be shared, and vm.compact_unevictable_allowed must be 0
   --physical START+BYTES
         guest-physical memory; may be repeated
@@ -127,6 +127,10 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 
 // run executes the command line and returns the exit status. open opens the port to the host.
 func run(ctx context.Context, args []string, open func(context.Context) (port, error), stdout, stderr io.Writer) int {
+	if len(args) == 1 && slices.Contains([]string{"help", "-h", "--help"}, args[0]) {
+		fmt.Fprint(stdout, usage)
+		return 0
+	}
 	o, err := parse(args, stderr)
 	if errors.Is(err, flag.ErrHelp) {
 		return 0

@@ -200,3 +200,10 @@ func TestPhysical(t *testing.T) {
 		t.Error("no error for a process that does not exist")
 	}
 }
+
+func TestRun_Help(t *testing.T) {
+	var stdout, stderr strings.Builder
+	if status := run(t.Context(), []string{"--help"}, nil, &stdout, &stderr); status != 0 || stdout.String() != usage {
+		t.Errorf("exit status %d, output %q, errors %q; want the usage", status, &stdout, &stderr)
+	}
+}

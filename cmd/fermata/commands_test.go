@@ -325,9 +325,6 @@ func TestHelp_FitsTheTerminal(t *testing.T) {
 	root.InitDefaultHelpCmd()
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
-		if c.Name() == "completion" {
-			return // its texts come from cobra
-		}
 		help.Reset()
 		c.InitDefaultHelpFlag()
 		if err := c.Help(); err != nil || !strings.Contains(help.String(), "Usage:") {

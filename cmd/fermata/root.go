@@ -112,8 +112,21 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	root.InitDefaultCompletionCmd()
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
 		verb.NeedsSubcommand(completion)
+		for _, shell := range completion.Commands() {
+			shell.Long = "Print the completion script for " + shell.Name() + ".\nTo use it in every session, add the example to the shell's start-up file."
+			shell.Example = "  " + loadCompletion[shell.Name()]
+		}
 	}
 	return root
+}
+
+// loadCompletion has the command that loads the completion script, by shell. Cobra's own
+// instructions do not fit 80 columns.
+var loadCompletion = map[string]string{
+	"bash":       "source <(fermata completion bash)  # needs the package bash-completion",
+	"zsh":        "source <(fermata completion zsh)  # after compinit",
+	"fish":       "fermata completion fish | source",
+	"powershell": "fermata completion powershell | Out-String | Invoke-Expression",
 }
 
 func inGroup(root *cobra.Command, group string, cmds ...*cobra.Command) {

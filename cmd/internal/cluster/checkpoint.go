@@ -84,7 +84,7 @@ says what to change.
 	c.Flags().StringVar(&mode, "mode", round.ModeAuto.String(), "capture: auto, live or stop")
 	c.Flags().StringVar(&cut, "cut", cutAuto, "auto, coloured or barrier")
 	c.Flags().BoolVar(&req.Full, "full", false, "read all memory, not only changed pages")
-	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory and fail on a missed change")
+	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory to verify change tracking")
 	c.Flags().BoolVar(&req.DiscardChannels, "discard-channels", false, "omit frames in flight, to show that tests notice it")
 	if err := c.Flags().MarkHidden("discard-channels"); err != nil {
 		panic(err) // the flag is defined above

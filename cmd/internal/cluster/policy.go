@@ -29,7 +29,7 @@ func newPolicyShowCommand(o *operator) *cobra.Command {
 	return o.Reads(&cobra.Command{
 		Use:   "show CLUSTER",
 		Short: "Show when checkpoints are taken and which are kept",
-		Long: `Show when the coordinator takes checkpoints of a cluster without a command,
+		Long: `Show when the coordinator takes automatic checkpoints of a cluster,
 and which checkpoints it keeps. If the latest automatic checkpoint failed or was
 missed, the command shows the reason.`,
 		Example:           "  fermata cluster policy show demo",
@@ -63,7 +63,7 @@ func newPolicySetCommand(o *operator) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "set CLUSTER",
 		Short: "Change when checkpoints are taken and which are kept",
-		Long: fmt.Sprintf(`Change when the coordinator takes checkpoints of a cluster without a command,
+		Long: fmt.Sprintf(`Change when the coordinator takes automatic checkpoints of a cluster,
 and which checkpoints it keeps. The cluster may be running. Settings that you
 leave out do not change.
 

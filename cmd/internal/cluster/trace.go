@@ -34,7 +34,7 @@ recording, which is in pcapng format, with tshark or Wireshark. It has one
 interface for each network card, named GUEST/CARD.
 
 The comment of a frame is the epoch in which it was sent. If a checkpoint is
-taken meanwhile, a marker frame shows where each guest was cut: frames that the
+taken meanwhile, a marker frame shows when each guest was saved: frames that the
 guest sends after it are not part of the checkpoint.
 
 Timestamps come from the clocks of the nodes. If the recording cannot keep up,

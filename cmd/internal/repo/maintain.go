@@ -217,7 +217,7 @@ func newRepoRepairCommand(o *operator) *cobra.Command {
 data) if intact copies of its data are elsewhere in the repository.
 
 After damage has been found, new checkpoints store the affected pages again. So
-first take a checkpoint, then run the repair: it can repair more.
+take a checkpoint first: the repair can then use these new copies.
 
 A pack is left as it is if some of its data is found nowhere else, because the
 storage that held it may become available again.`,
@@ -251,7 +251,7 @@ func newRepoPruneCommand(o *operator) *cobra.Command {
 A checkpoint is kept if at least one --keep rule keeps it. Without any rule, no
 checkpoint is deleted. The newest intact checkpoint of each cluster is always
 kept, and so are checkpoints that cannot be read. Only intact checkpoints count
-towards a rule; damaged ones that it would keep are kept in addition. Hours,
+towards a rule; a damaged one that matches the rule is kept, too. Hours,
 days and weeks are in UTC, and only those with a checkpoint count.
 
 You can run prune on any node while checkpoints and restarts are in progress,
