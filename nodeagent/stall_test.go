@@ -64,7 +64,7 @@ func TestStall_IsShownAndMended(t *testing.T) {
 		t.Errorf("state %v, want paused", s.State)
 	}
 	_, err := b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 1000})
-	if fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "guest g1 on node n1 stands still: disk root: no space left") {
+	if fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "guest g1 on node n1 is paused: disk root: no space left") {
 		t.Errorf("checkpoint: %v, want class no-space and the reason", err)
 	}
 	b.finish(2, false)
@@ -100,7 +100,7 @@ func TestStall_InTheMiddleOfACut(t *testing.T) {
 	m := b.machines[0]
 	m.noRoom.Store(true)
 	m.onStop = func(context.Context) error { m.write(); return nil } // a request that Stop drains
-	if err := b.cut(2, stepBudget); fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "guest g1 on node n1 stands still") {
+	if err := b.cut(2, stepBudget); fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "guest g1 on node n1 is paused") {
 		t.Errorf("cut: %v, want class no-space and the guest", err)
 	}
 	b.finish(2, false) // returns only when the round has resumed the guests

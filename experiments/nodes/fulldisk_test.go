@@ -109,7 +109,7 @@ func TestAgent_FullDisk(t *testing.T) {
 		return status().State == api.GuestState_GUEST_STATE_PAUSED && strings.Contains(status().Reason, "disk data: no space left on the file system of")
 	})
 	_, err := n.client.PrepareRound(t.Context(), &api.PrepareRoundRequest{Round: r.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 5000})
-	if fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "stands still: disk data: no space left") {
+	if fault.ClassOf(err) != fault.NoSpace || !strings.Contains(err.Error(), "is paused: disk data: no space left") {
 		t.Errorf("checkpoint: %v, want class no-space and the reason", err)
 	}
 	_, err = n.client.FinishRound(t.Context(), &api.FinishRoundRequest{Round: r.round(2)})

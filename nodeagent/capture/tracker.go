@@ -75,7 +75,7 @@ type Tracker struct {
 
 	// Owned by the goroutine that calls Arm and Snapshot:
 	protected bool       // all memory has been protected once
-	base      uint64     // number of the newest cut that was kept, or 0
+	base      uint64     // number of the cut that is the baseline, or 0
 	hidden    Hidden     // hidden memory of that cut
 	full      bool       // the next cut takes all memory
 	pool      *pool      // pre-images of the next cut; nil before Arm

@@ -41,7 +41,7 @@ const (
 type stall struct {
 	failed bool // the cause is not a disk error, so the agent does not try to resume the guest
 	since  time.Time
-	reason string        // reason for the operator; follows "stands still: "
+	reason string        // reason for the operator; follows "is paused: "
 	class  fault.Class   // class of the error when a call needs the guest to run
 	wait   time.Duration // time between the last attempt to resume the guest and next
 	next   time.Time     // time of the next attempt to resume the guest
@@ -213,7 +213,7 @@ func (s *stall) explain(g *Guest) string {
 
 // refusal returns the error for a call that needs the guest to run.
 func (s *stall) refusal(g *Guest, node string) error {
-	return fault.New(s.class, "guest %s on node %s stands still: %s", g.Spec.Name, node, s.explain(g))
+	return fault.New(s.class, "guest %s on node %s is paused: %s", g.Spec.Name, node, s.explain(g))
 }
 
 // Status returns the status of a guest's machine and, if the guest has stalled, an explanation for

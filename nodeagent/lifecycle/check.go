@@ -299,7 +299,7 @@ func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckG
 	for _, image := range req.Create.Images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {
-				nonZero, err := checkObject(gctx, reader, o, req.ReadData, done.Piece())
+				nonZero, err := checkObject(gctx, reader, o, req.ReadData, done.Object())
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}

@@ -296,7 +296,7 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()
 	}
 	for _, o := range v.objects {
-		if err := s.store(ctx, v, o, repository.PutOptions{Progress: meter.Piece(), Background: s.paced}); err != nil {
+		if err := s.store(ctx, v, o, repository.PutOptions{Progress: meter.Object(), Background: s.paced}); err != nil {
 			return err
 		}
 	}

@@ -27,9 +27,9 @@ func NewMeter(total uint64, report func(done, total uint64)) *Meter {
 	return &Meter{total: total, report: report}
 }
 
-// Piece returns the progress callback of one piece. Its argument is how many bytes of the piece are
+// Object returns the progress callback of one object. Its argument is how many of its bytes are
 // done so far.
-func (m *Meter) Piece() func(int64) {
+func (m *Meter) Object() func(int64) {
 	var before uint64 // guarded by m.mu
 	return func(done int64) {
 		m.mu.Lock()

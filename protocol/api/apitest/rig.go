@@ -151,7 +151,7 @@ func last[T any](stream grpc.ServerStreamingClient[T], err error) (*T, error) {
 	return previous, nil
 }
 
-func (r rig) describe() *api.NodeInfo {
+func (r rig) status() *api.NodeInfo {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), budget)
 	defer cancel()
@@ -168,7 +168,7 @@ func (r rig) wantRunning() {
 	runs := func(g *api.GuestStatus, spec *api.GuestSpec) bool {
 		return g.Cluster == r.Cluster && g.Name == spec.Name && g.Epoch == 1 && g.State == api.GuestState_GUEST_STATE_RUNNING
 	}
-	if guests := r.describe().Guests; !slices.EqualFunc(guests, r.Guests, runs) {
+	if guests := r.status().Guests; !slices.EqualFunc(guests, r.Guests, runs) {
 		r.t.Fatalf("guests %v, want the %d guests of epoch 1, running", guests, len(r.Guests))
 	}
 }

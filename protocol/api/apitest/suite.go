@@ -181,7 +181,7 @@ func otherGuests(r rig) {
 func destroyInRound(r rig) {
 	next := r.as(1, 2)
 	next.must(prepare, cut, destroy, destroy)
-	if info := r.describe(); len(info.Guests) != 0 || info.MemoryFreeBytes != info.MemoryBytes {
+	if info := r.status(); len(info.Guests) != 0 || info.MemoryFreeBytes != info.MemoryBytes {
 		r.t.Errorf("node %v, want no guests and all memory free", info)
 	}
 	next.want(fault.NotFound, callsForGuests...)
