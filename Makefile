@@ -64,15 +64,19 @@ demo-control: setup build ## the same without frames in flight, to show that the
 check: fmt-check vet ## check formatting, vet, staticcheck and quick tests: before every commit
 	$(GO) test -short ./...
 
+VET  := $(GO) vet -tags failpoints ./... && $(GO) tool staticcheck ./...
 TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m -vet=off -p 2
 
+# The static checks use the processor time that the first tests leave.
 .PHONY: test
-test: setup build vet ## set up the machine, then run every test; none may be skipped
+test: setup build ## set up the machine, then run every test; none may be skipped
 	$(say-kvm)
 	@status=0; \
+	{ trap - INT; nice -n 19 $(SHELL) -c '$(VET)'; } & vet=$$!; \
 	$(TEST) -race -tags failpoints $(RACED) || status=1; \
 	$(TEST) -race -tags failpoints -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
 	$(TEST) $(PLAIN) || status=1; \
+	wait $$vet || { echo "FAIL: make vet"; status=1; }; \
 	exit $$status
 	$(say-kvm)
 
@@ -123,8 +127,7 @@ fmt-check:
 
 .PHONY: vet
 vet: ## run go vet and staticcheck
-	$(GO) vet -tags failpoints ./...
-	$(GO) tool staticcheck ./...
+	$(VET)
 
 .PHONY: gen
 gen: ## generate protocol/api from fermata.proto
