@@ -82,6 +82,7 @@ const (
 	KindDiskData Kind = "disk-data" // what the guest reads from a disk, as far as the topmost image file holds it
 	KindDiskMap  Kind = "disk-map"  // which parts of the disk that file holds
 	KindDisk     Kind = "disk"      // that file, which a guest may have instead of the two above
+	KindDiskBase Kind = "disk-base" // what the guest reads from the base image of a disk, if the repository holds that
 	KindDevices  Kind = "devices"
 	KindBootFile Kind = "boot-file"
 	KindChannel  Kind = "channel"
@@ -90,7 +91,7 @@ const (
 // Valid reports whether k is a known kind.
 func (k Kind) Valid() bool {
 	switch k {
-	case KindMemory, KindDiskData, KindDiskMap, KindDisk, KindDevices, KindBootFile, KindChannel:
+	case KindMemory, KindDiskData, KindDiskMap, KindDisk, KindDiskBase, KindDevices, KindBootFile, KindChannel:
 		return true
 	default:
 		return false

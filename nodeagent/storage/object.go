@@ -13,6 +13,7 @@ const (
 	KindDiskData = string(manifest.KindDiskData) // see DiskParts
 	KindDiskMap  = string(manifest.KindDiskMap)  // see DiskMap
 	KindDisk     = string(manifest.KindDisk)
+	KindDiskBase = string(manifest.KindDiskBase)
 	KindDevices  = string(manifest.KindDevices)
 	KindBootFile = string(manifest.KindBootFile)
 	KindChannel  = string(manifest.KindChannel)

@@ -28,6 +28,56 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// DiskLoading says when a node copies a disk from the repository.
+type DiskLoading int32
+
+const (
+	DiskLoading_DISK_LOADING_AUTO  DiskLoading = 0 // lazily where that is possible and saves time
+	DiskLoading_DISK_LOADING_LAZY  DiskLoading = 1 // while the guest runs; refused where that is not possible
+	DiskLoading_DISK_LOADING_EAGER DiskLoading = 2 // before the guest runs
+)
+
+// Enum value maps for DiskLoading.
+var (
+	DiskLoading_name = map[int32]string{
+		0: "DISK_LOADING_AUTO",
+		1: "DISK_LOADING_LAZY",
+		2: "DISK_LOADING_EAGER",
+	}
+	DiskLoading_value = map[string]int32{
+		"DISK_LOADING_AUTO":  0,
+		"DISK_LOADING_LAZY":  1,
+		"DISK_LOADING_EAGER": 2,
+	}
+)
+
+func (x DiskLoading) Enum() *DiskLoading {
+	p := new(DiskLoading)
+	*p = x
+	return p
+}
+
+func (x DiskLoading) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DiskLoading) Descriptor() protoreflect.EnumDescriptor {
+	return file_fermata_proto_enumTypes[0].Descriptor()
+}
+
+func (DiskLoading) Type() protoreflect.EnumType {
+	return &file_fermata_proto_enumTypes[0]
+}
+
+func (x DiskLoading) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DiskLoading.Descriptor instead.
+func (DiskLoading) EnumDescriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{0}
+}
+
 // Cut selects how the cuts of all guests become one consistent cut.
 type Cut int32
 
@@ -59,11 +109,11 @@ func (x Cut) String() string {
 }
 
 func (Cut) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[0].Descriptor()
+	return file_fermata_proto_enumTypes[1].Descriptor()
 }
 
 func (Cut) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[0]
+	return &file_fermata_proto_enumTypes[1]
 }
 
 func (x Cut) Number() protoreflect.EnumNumber {
@@ -72,7 +122,7 @@ func (x Cut) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cut.Descriptor instead.
 func (Cut) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{0}
+	return file_fermata_proto_rawDescGZIP(), []int{1}
 }
 
 // CaptureMode selects how the memory of a guest is captured.
@@ -109,11 +159,11 @@ func (x CaptureMode) String() string {
 }
 
 func (CaptureMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[1].Descriptor()
+	return file_fermata_proto_enumTypes[2].Descriptor()
 }
 
 func (CaptureMode) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[1]
+	return &file_fermata_proto_enumTypes[2]
 }
 
 func (x CaptureMode) Number() protoreflect.EnumNumber {
@@ -122,7 +172,7 @@ func (x CaptureMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CaptureMode.Descriptor instead.
 func (CaptureMode) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{2}
 }
 
 type ClusterState int32
@@ -176,11 +226,11 @@ func (x ClusterState) String() string {
 }
 
 func (ClusterState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[2].Descriptor()
+	return file_fermata_proto_enumTypes[3].Descriptor()
 }
 
 func (ClusterState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[2]
+	return &file_fermata_proto_enumTypes[3]
 }
 
 func (x ClusterState) Number() protoreflect.EnumNumber {
@@ -189,7 +239,7 @@ func (x ClusterState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClusterState.Descriptor instead.
 func (ClusterState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{3}
 }
 
 type GuestState int32
@@ -234,11 +284,11 @@ func (x GuestState) String() string {
 }
 
 func (GuestState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[3].Descriptor()
+	return file_fermata_proto_enumTypes[4].Descriptor()
 }
 
 func (GuestState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[3]
+	return &file_fermata_proto_enumTypes[4]
 }
 
 func (x GuestState) Number() protoreflect.EnumNumber {
@@ -247,7 +297,7 @@ func (x GuestState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GuestState.Descriptor instead.
 func (GuestState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{4}
 }
 
 // Outside says what happens to frames that guests send out of their cluster.
@@ -287,11 +337,11 @@ func (x Outside) String() string {
 }
 
 func (Outside) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[4].Descriptor()
+	return file_fermata_proto_enumTypes[5].Descriptor()
 }
 
 func (Outside) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[4]
+	return &file_fermata_proto_enumTypes[5]
 }
 
 func (x Outside) Number() protoreflect.EnumNumber {
@@ -300,7 +350,7 @@ func (x Outside) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outside.Descriptor instead.
 func (Outside) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{5}
 }
 
 type CreateClusterRequest struct {
@@ -475,6 +525,7 @@ type StartClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	On            map[string]string      `protobuf:"bytes,2,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // guest -> node, overrides the placement
+	Disks         DiskLoading            `protobuf:"varint,3,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -521,6 +572,13 @@ func (x *StartClusterRequest) GetOn() map[string]string {
 		return x.On
 	}
 	return nil
+}
+
+func (x *StartClusterRequest) GetDisks() DiskLoading {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskLoading_DISK_LOADING_AUTO
 }
 
 type StopClusterRequest struct {
@@ -1394,6 +1452,7 @@ type RestartRequest struct {
 	DryRun        bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                                                    // only check and plan
 	Rollback      bool                   `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`                                                              // allow a running cluster, and end its guests first
 	StepClock     bool                   `protobuf:"varint,7,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`                                           // set the guests' clocks before they receive any frame
+	Disks         DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1475,6 +1534,13 @@ func (x *RestartRequest) GetStepClock() bool {
 		return x.StepClock
 	}
 	return false
+}
+
+func (x *RestartRequest) GetDisks() DiskLoading {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskLoading_DISK_LOADING_AUTO
 }
 
 type ListNodesRequest struct {
@@ -2208,21 +2274,22 @@ func (x *Cluster) GetSchedule() *ScheduleStatus {
 }
 
 type GuestStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	State         GuestState             `protobuf:"varint,3,opt,name=state,proto3,enum=fermata.v1.GuestState" json:"state,omitempty"`
-	MemoryBytes   uint64                 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	Vcpus         uint32                 `protobuf:"varint,5,opt,name=vcpus,proto3" json:"vcpus,omitempty"`
-	Pid           int32                  `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
-	Nics          []*NICStatus           `protobuf:"bytes,7,rep,name=nics,proto3" json:"nics,omitempty"`
-	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Adopted       bool                   `protobuf:"varint,9,opt,name=adopted,proto3" json:"adopted,omitempty"`                               // somebody else started its QEMU, so its memory does not count as the node's
-	Epoch         uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                  // epoch in which the guest's present incarnation began
-	Reason        string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                 // why the guest has ended or is paused
-	EndedUnixNs   int64                  `protobuf:"varint,12,opt,name=ended_unix_ns,json=endedUnixNs,proto3" json:"ended_unix_ns,omitempty"` // when the guest ended, by the clock of its node; 0: not ended, or unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Node             string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	State            GuestState             `protobuf:"varint,3,opt,name=state,proto3,enum=fermata.v1.GuestState" json:"state,omitempty"`
+	MemoryBytes      uint64                 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Vcpus            uint32                 `protobuf:"varint,5,opt,name=vcpus,proto3" json:"vcpus,omitempty"`
+	Pid              int32                  `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
+	Nics             []*NICStatus           `protobuf:"bytes,7,rep,name=nics,proto3" json:"nics,omitempty"`
+	Cluster          string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Adopted          bool                   `protobuf:"varint,9,opt,name=adopted,proto3" json:"adopted,omitempty"`                                              // somebody else started its QEMU, so its memory does not count as the node's
+	Epoch            uint64                 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                 // epoch in which the guest's present incarnation began
+	Reason           string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                                // why the guest has ended or is paused
+	EndedUnixNs      int64                  `protobuf:"varint,12,opt,name=ended_unix_ns,json=endedUnixNs,proto3" json:"ended_unix_ns,omitempty"`                // when the guest ended, by the clock of its node; 0: not ended, or unknown
+	DiskMissingBytes uint64                 `protobuf:"varint,13,opt,name=disk_missing_bytes,json=diskMissingBytes,proto3" json:"disk_missing_bytes,omitempty"` // data of lazy disks that the node has not copied yet
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GuestStatus) Reset() {
@@ -2335,6 +2402,13 @@ func (x *GuestStatus) GetReason() string {
 func (x *GuestStatus) GetEndedUnixNs() int64 {
 	if x != nil {
 		return x.EndedUnixNs
+	}
+	return 0
+}
+
+func (x *GuestStatus) GetDiskMissingBytes() uint64 {
+	if x != nil {
+		return x.DiskMissingBytes
 	}
 	return 0
 }
@@ -2762,8 +2836,15 @@ type GuestReport struct {
 	DisksReason   string `protobuf:"bytes,34,opt,name=disks_reason,json=disksReason,proto3" json:"disks_reason,omitempty"`          // why disks were copied during the pause; empty if they were not
 	DiskBytes     uint64 `protobuf:"varint,35,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`               // part of raw_bytes: disk data that is not in the base images
 	DiskReadBytes uint64 `protobuf:"varint,36,opt,name=disk_read_bytes,json=diskReadBytes,proto3" json:"disk_read_bytes,omitempty"` // disk data that had to be read
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// disks_full_reason says why disks were read whole, and not only what the guest had written since
+	// the last checkpoint. It is empty if no disk was.
+	DisksFullReason string `protobuf:"bytes,37,opt,name=disks_full_reason,json=disksFullReason,proto3" json:"disks_full_reason,omitempty"`
+	// memory_on_disk_bytes is the memory that this checkpoint has read, and that cost only references
+	// because it equals blocks of disks or base images.
+	MemoryOnDiskBytes uint64        `protobuf:"varint,38,opt,name=memory_on_disk_bytes,json=memoryOnDiskBytes,proto3" json:"memory_on_disk_bytes,omitempty"`
+	Disks             []*DiskReport `protobuf:"bytes,39,rep,name=disks,proto3" json:"disks,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *GuestReport) Reset() {
@@ -3048,6 +3129,112 @@ func (x *GuestReport) GetDiskReadBytes() uint64 {
 	return 0
 }
 
+func (x *GuestReport) GetDisksFullReason() string {
+	if x != nil {
+		return x.DisksFullReason
+	}
+	return ""
+}
+
+func (x *GuestReport) GetMemoryOnDiskBytes() uint64 {
+	if x != nil {
+		return x.MemoryOnDiskBytes
+	}
+	return 0
+}
+
+func (x *GuestReport) GetDisks() []*DiskReport {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+// DiskReport describes a disk in a checkpoint.
+type DiskReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	SizeBytes     uint64                 `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // as the guest sees the disk
+	DataBytes     uint64                 `protobuf:"varint,3,opt,name=data_bytes,json=dataBytes,proto3" json:"data_bytes,omitempty"` // data that is not in the base image
+	Image         string                 `protobuf:"bytes,4,opt,name=image,proto3" json:"image,omitempty"`                           // name that the base image had in the repository, or empty
+	Path          string                 `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`                             // base image outside the repository, or empty
+	ReadOnly      bool                   `protobuf:"varint,6,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskReport) Reset() {
+	*x = DiskReport{}
+	mi := &file_fermata_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskReport) ProtoMessage() {}
+
+func (x *DiskReport) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
+func (*DiskReport) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *DiskReport) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DiskReport) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *DiskReport) GetDataBytes() uint64 {
+	if x != nil {
+		return x.DataBytes
+	}
+	return 0
+}
+
+func (x *DiskReport) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *DiskReport) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DiskReport) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
 type RestartReport struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	CheckpointId    string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"`
@@ -3072,7 +3259,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3271,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3284,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -3196,7 +3383,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3395,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3408,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -3264,7 +3451,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3463,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3476,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -3331,7 +3518,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3530,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3543,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Damage) GetObject() string {
@@ -3407,7 +3594,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3419,7 +3606,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3432,7 +3619,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -3579,7 +3766,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +3778,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +3791,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -3634,7 +3821,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3646,7 +3833,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3659,7 +3846,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -3706,7 +3893,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3905,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3918,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -3802,7 +3989,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4001,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4014,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -3856,7 +4043,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +4055,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +4068,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -3911,7 +4098,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3923,7 +4110,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4123,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -3974,7 +4161,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3986,7 +4173,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3999,7 +4186,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -4024,7 +4211,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4036,7 +4223,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4049,7 +4236,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -4079,7 +4266,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4278,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4291,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -4223,7 +4410,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4235,7 +4422,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4248,7 +4435,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -4278,16 +4465,29 @@ type DiskSpec struct {
 	//	report: report the error to the guest
 	//
 	// The default is enospc for writes and report for reads.
-	Werror        string `protobuf:"bytes,5,opt,name=werror,proto3" json:"werror,omitempty"`
-	Rerror        string `protobuf:"bytes,6,opt,name=rerror,proto3" json:"rerror,omitempty"`
-	QuotaBytes    uint64 `protobuf:"varint,7,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // largest size of the overlay; 0: no limit
+	Werror     string `protobuf:"bytes,5,opt,name=werror,proto3" json:"werror,omitempty"`
+	Rerror     string `protobuf:"bytes,6,opt,name=rerror,proto3" json:"rerror,omitempty"`
+	QuotaBytes uint64 `protobuf:"varint,7,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // largest size of the overlay; 0: no limit
+	// image names a base image in the repository, and replaces path and format.
+	Image string `protobuf:"bytes,8,opt,name=image,proto3" json:"image,omitempty"`
+	// image_content is the content of that image, of kind disk-base. The coordinator sets it, so that
+	// all nodes use the same content. Its packs are among CreateGuestsRequest.packs.
+	ImageContent *ImageObject `protobuf:"bytes,9,opt,name=image_content,json=imageContent,proto3" json:"image_content,omitempty"`
+	// size_bytes is the size of the disk; 0: that of its base image. A disk without a base image is
+	// empty at first.
+	SizeBytes uint64 `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Bus       string `protobuf:"bytes,11,opt,name=bus,proto3" json:"bus,omitempty"`      // virtio-blk (default) or virtio-scsi
+	Cdrom     bool   `protobuf:"varint,12,opt,name=cdrom,proto3" json:"cdrom,omitempty"` // the disk is a CD-ROM drive; it is read-only
+	// no_flush ignores the guest's requests to flush the disk. If the node crashes, the guest
+	// restarts from a checkpoint anyway.
+	NoFlush       bool `protobuf:"varint,13,opt,name=no_flush,json=noFlush,proto3" json:"no_flush,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4499,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4512,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -4364,6 +4564,48 @@ func (x *DiskSpec) GetQuotaBytes() uint64 {
 	return 0
 }
 
+func (x *DiskSpec) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *DiskSpec) GetImageContent() *ImageObject {
+	if x != nil {
+		return x.ImageContent
+	}
+	return nil
+}
+
+func (x *DiskSpec) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *DiskSpec) GetBus() string {
+	if x != nil {
+		return x.Bus
+	}
+	return ""
+}
+
+func (x *DiskSpec) GetCdrom() bool {
+	if x != nil {
+		return x.Cdrom
+	}
+	return false
+}
+
+func (x *DiskSpec) GetNoFlush() bool {
+	if x != nil {
+		return x.NoFlush
+	}
+	return false
+}
+
 type NICSpec struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -4379,7 +4621,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4391,7 +4633,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4404,7 +4646,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NICSpec) GetName() string {
@@ -4456,7 +4698,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4710,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4723,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Peer) GetNode() string {
@@ -4516,7 +4758,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4528,7 +4770,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4541,7 +4783,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -4571,13 +4813,14 @@ type CreateGuestsRequest struct {
 	Images        []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
 	Packs         []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`     // packs that contain the images
 	Uplinks       []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"` // uplinks that this node opens
+	Disks         DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +4832,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +4845,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -4661,6 +4904,13 @@ func (x *CreateGuestsRequest) GetUplinks() []*Uplink {
 	return nil
 }
 
+func (x *CreateGuestsRequest) GetDisks() DiskLoading {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskLoading_DISK_LOADING_AUTO
+}
+
 type CheckGuestsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Create *CreateGuestsRequest   `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`
@@ -4673,7 +4923,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4935,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4948,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -4726,7 +4976,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4738,7 +4988,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4751,7 +5001,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -4792,7 +5042,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +5054,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +5067,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -4879,7 +5129,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4891,7 +5141,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4904,7 +5154,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -4930,7 +5180,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4942,7 +5192,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4955,7 +5205,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -4975,7 +5225,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5237,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5250,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -5026,7 +5276,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5038,7 +5288,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5051,7 +5301,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -5071,7 +5321,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5083,7 +5333,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5096,7 +5346,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -5121,7 +5371,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5133,7 +5383,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5146,7 +5396,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -5161,7 +5411,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5173,7 +5423,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5186,7 +5436,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -5227,7 +5477,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5239,7 +5489,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5252,7 +5502,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -5326,7 +5576,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5338,7 +5588,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5351,7 +5601,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 type CutRoundRequest struct {
@@ -5363,7 +5613,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5375,7 +5625,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5388,7 +5638,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -5406,7 +5656,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5418,7 +5668,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5431,7 +5681,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 type PersistRoundRequest struct {
@@ -5443,7 +5693,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5455,7 +5705,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5468,7 +5718,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -5489,7 +5739,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5501,7 +5751,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5514,7 +5764,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -5554,7 +5804,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5566,7 +5816,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5579,7 +5829,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -5647,7 +5897,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5659,7 +5909,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5672,7 +5922,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -5724,7 +5974,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5736,7 +5986,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5749,7 +5999,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -5790,7 +6040,7 @@ func (x *BaseFile) GetSha256() []byte {
 // ImageObject is one part of a guest's image.
 type ImageObject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // memory, disk-data, disk-map, disk, devices, boot-file or channel
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // memory, disk-data, disk-map, disk-base, disk, devices, boot-file or channel
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // name of the memory block, disk, NIC or file
 	Id            []byte                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`     // content address, 32 bytes
 	SizeBytes     uint64                 `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
@@ -5801,7 +6051,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5813,7 +6063,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5826,7 +6076,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -5874,7 +6124,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5886,7 +6136,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5899,7 +6149,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -5924,7 +6174,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5936,7 +6186,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5949,7 +6199,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -5964,10 +6214,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11ListClustersReply\x12/\n" +
 	"\bclusters\x18\x01 \x03(\v2\x13.fermata.v1.ClusterR\bclusters\"'\n" +
 	"\x11GetClusterRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x99\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xc8\x01\n" +
 	"\x13StartClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
-	"\x02on\x18\x02 \x03(\v2'.fermata.v1.StartClusterRequest.OnEntryR\x02on\x1a5\n" +
+	"\x02on\x18\x02 \x03(\v2'.fermata.v1.StartClusterRequest.OnEntryR\x02on\x12-\n" +
+	"\x05disks\x18\x03 \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"(\n" +
@@ -6026,7 +6277,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\x15DeleteCheckpointReply\x12\x1f\n" +
 	"\vfreed_bytes\x18\x01 \x01(\x04R\n" +
-	"freedBytes\"\x93\x02\n" +
+	"freedBytes\"\xc2\x02\n" +
 	"\x0eRestartRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x122\n" +
@@ -6035,7 +6286,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x1a\n" +
 	"\brollback\x18\x06 \x01(\bR\brollback\x12\x1d\n" +
 	"\n" +
-	"step_clock\x18\a \x01(\bR\tstepClock\x1a5\n" +
+	"step_clock\x18\a \x01(\bR\tstepClock\x12-\n" +
+	"\x05disks\x18\b \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
@@ -6096,7 +6348,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\auplinks\x18\b \x03(\v2\x18.fermata.v1.UplinkStatusR\auplinks\x125\n" +
 	"\tleftovers\x18\t \x03(\v2\x17.fermata.v1.GuestStatusR\tleftovers\x126\n" +
 	"\bschedule\x18\n" +
-	" \x01(\v2\x1a.fermata.v1.ScheduleStatusR\bschedule\"\xdf\x02\n" +
+	" \x01(\v2\x1a.fermata.v1.ScheduleStatusR\bschedule\"\x8d\x03\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -6110,7 +6362,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05epoch\x18\n" +
 	" \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\"\n" +
-	"\rended_unix_ns\x18\f \x01(\x03R\vendedUnixNs\"\xe0\x03\n" +
+	"\rended_unix_ns\x18\f \x01(\x03R\vendedUnixNs\x12,\n" +
+	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\"\xe0\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -6163,7 +6416,8 @@ const file_fermata_proto_rawDesc = "" +
 	"off_fabric\x18\x17 \x03(\tR\toffFabric\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x18 \x03(\tR\n" +
-	"unrecorded\"\x96\t\n" +
+	"unrecorded\"\xa1\n" +
+	"\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -6208,7 +6462,20 @@ const file_fermata_proto_rawDesc = "" +
 	"\fdisks_reason\x18\" \x01(\tR\vdisksReason\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18# \x01(\x04R\tdiskBytes\x12&\n" +
-	"\x0fdisk_read_bytes\x18$ \x01(\x04R\rdiskReadBytes\"\xb9\x03\n" +
+	"\x0fdisk_read_bytes\x18$ \x01(\x04R\rdiskReadBytes\x12*\n" +
+	"\x11disks_full_reason\x18% \x01(\tR\x0fdisksFullReason\x12/\n" +
+	"\x14memory_on_disk_bytes\x18& \x01(\x04R\x11memoryOnDiskBytes\x12,\n" +
+	"\x05disks\x18' \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\"\xa5\x01\n" +
+	"\n" +
+	"DiskReport\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"data_bytes\x18\x03 \x01(\x04R\tdataBytes\x12\x14\n" +
+	"\x05image\x18\x04 \x01(\tR\x05image\x12\x12\n" +
+	"\x04path\x18\x05 \x01(\tR\x04path\x12\x1b\n" +
+	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xb9\x03\n" +
 	"\rRestartReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x04plan\x18\x02 \x03(\v2\x16.fermata.v1.AssignmentR\x04plan\x12\x17\n" +
@@ -6319,7 +6586,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fexcluded_memory\x18\x0f \x03(\v2\x17.fermata.v1.MemoryRangeR\fconfidential\"9\n" +
 	"\vMemoryRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xb8\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xee\x02\n" +
 	"\bDiskSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
@@ -6328,7 +6595,15 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06werror\x18\x05 \x01(\tR\x06werror\x12\x16\n" +
 	"\x06rerror\x18\x06 \x01(\tR\x06rerror\x12\x1f\n" +
 	"\vquota_bytes\x18\a \x01(\x04R\n" +
-	"quotaBytes\"s\n" +
+	"quotaBytes\x12\x14\n" +
+	"\x05image\x18\b \x01(\tR\x05image\x12<\n" +
+	"\rimage_content\x18\t \x01(\v2\x17.fermata.v1.ImageObjectR\fimageContent\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\n" +
+	" \x01(\x04R\tsizeBytes\x12\x10\n" +
+	"\x03bus\x18\v \x01(\tR\x03bus\x12\x14\n" +
+	"\x05cdrom\x18\f \x01(\bR\x05cdrom\x12\x19\n" +
+	"\bno_flush\x18\r \x01(\bR\anoFlush\"s\n" +
 	"\aNICSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -6341,7 +6616,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xb9\x02\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xe8\x02\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -6350,7 +6625,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05peers\x18\x05 \x03(\v2\x10.fermata.v1.PeerR\x05peers\x12.\n" +
 	"\x06images\x18\x06 \x03(\v2\x16.fermata.v1.GuestImageR\x06images\x12\x14\n" +
 	"\x05packs\x18\a \x03(\tR\x05packs\x12,\n" +
-	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\"j\n" +
+	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\x12-\n" +
+	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\"j\n" +
 	"\x12CheckGuestsRequest\x127\n" +
 	"\x06create\x18\x01 \x01(\v2\x1f.fermata.v1.CreateGuestsRequestR\x06create\x12\x1b\n" +
 	"\tread_data\x18\x02 \x01(\bR\breadData\"m\n" +
@@ -6442,7 +6718,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12FinishRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
 	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x12\n" +
-	"\x10FinishRoundReply*(\n" +
+	"\x10FinishRoundReply*S\n" +
+	"\vDiskLoading\x12\x15\n" +
+	"\x11DISK_LOADING_AUTO\x10\x00\x12\x15\n" +
+	"\x11DISK_LOADING_LAZY\x10\x01\x12\x16\n" +
+	"\x12DISK_LOADING_EAGER\x10\x02*(\n" +
 	"\x03Cut\x12\x10\n" +
 	"\fCUT_COLOURED\x10\x00\x12\x0f\n" +
 	"\vCUT_BARRIER\x10\x01*R\n" +
@@ -6522,227 +6802,234 @@ func file_fermata_proto_rawDescGZIP() []byte {
 	return file_fermata_proto_rawDescData
 }
 
-var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_fermata_proto_goTypes = []any{
-	(Cut)(0),                        // 0: fermata.v1.Cut
-	(CaptureMode)(0),                // 1: fermata.v1.CaptureMode
-	(ClusterState)(0),               // 2: fermata.v1.ClusterState
-	(GuestState)(0),                 // 3: fermata.v1.GuestState
-	(Outside)(0),                    // 4: fermata.v1.Outside
-	(*CreateClusterRequest)(nil),    // 5: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 6: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 7: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 8: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 9: fermata.v1.StartClusterRequest
-	(*StopClusterRequest)(nil),      // 10: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 11: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 12: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 13: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 14: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 15: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 16: fermata.v1.ScheduleStatus
-	(*CheckpointRequest)(nil),       // 17: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 18: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 19: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 20: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 21: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 22: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 23: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 24: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 25: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 26: fermata.v1.RestartRequest
-	(*ListNodesRequest)(nil),        // 27: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 28: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 29: fermata.v1.GetNodeRequest
-	(*ConsoleRequest)(nil),          // 30: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 31: fermata.v1.ConsoleChunk
-	(*TraceRequest)(nil),            // 32: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 33: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 34: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 35: fermata.v1.Event
-	(*Cluster)(nil),                 // 36: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 37: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 38: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 39: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 40: fermata.v1.GuestReport
-	(*RestartReport)(nil),           // 41: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 42: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 43: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 44: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 45: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 46: fermata.v1.QEMUSupport
-	(*Uplink)(nil),                  // 47: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 48: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 49: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 50: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 51: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 52: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 53: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 54: fermata.v1.GuestSpec
-	(*MemoryRange)(nil),             // 55: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 56: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 57: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 58: fermata.v1.Peer
-	(*PeerCard)(nil),                // 59: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 60: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 61: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 62: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 63: fermata.v1.CreateGuestsUpdate
-	(*StepClocksRequest)(nil),       // 64: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 65: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 66: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 67: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 68: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 69: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 70: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 71: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 72: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 73: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 74: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 75: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 76: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 77: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 78: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 79: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 80: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 81: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 82: fermata.v1.FinishRoundReply
-	nil,                             // 83: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 84: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 85: fermata.v1.NICStatus.DropsEntry
+	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
+	(Cut)(0),                        // 1: fermata.v1.Cut
+	(CaptureMode)(0),                // 2: fermata.v1.CaptureMode
+	(ClusterState)(0),               // 3: fermata.v1.ClusterState
+	(GuestState)(0),                 // 4: fermata.v1.GuestState
+	(Outside)(0),                    // 5: fermata.v1.Outside
+	(*CreateClusterRequest)(nil),    // 6: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 7: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 8: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 9: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 10: fermata.v1.StartClusterRequest
+	(*StopClusterRequest)(nil),      // 11: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 12: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 13: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 14: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 15: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 16: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 17: fermata.v1.ScheduleStatus
+	(*CheckpointRequest)(nil),       // 18: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 19: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 20: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 21: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 22: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 23: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 24: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 25: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 26: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 27: fermata.v1.RestartRequest
+	(*ListNodesRequest)(nil),        // 28: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 29: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 30: fermata.v1.GetNodeRequest
+	(*ConsoleRequest)(nil),          // 31: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 32: fermata.v1.ConsoleChunk
+	(*TraceRequest)(nil),            // 33: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 34: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 35: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 36: fermata.v1.Event
+	(*Cluster)(nil),                 // 37: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 38: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 39: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 40: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 41: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 42: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 43: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 44: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 45: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 46: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 47: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 48: fermata.v1.QEMUSupport
+	(*Uplink)(nil),                  // 49: fermata.v1.Uplink
+	(*UplinkStatus)(nil),            // 50: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 51: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 52: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 53: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 54: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 55: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 56: fermata.v1.GuestSpec
+	(*MemoryRange)(nil),             // 57: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 58: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 59: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 60: fermata.v1.Peer
+	(*PeerCard)(nil),                // 61: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 62: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 63: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 64: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 65: fermata.v1.CreateGuestsUpdate
+	(*StepClocksRequest)(nil),       // 66: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 67: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 68: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 69: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 70: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 71: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 72: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 73: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 74: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 75: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 76: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 77: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 78: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 79: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 80: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 81: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 82: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 83: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 84: fermata.v1.FinishRoundReply
+	nil,                             // 85: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 86: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 87: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	36, // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	83, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
-	14, // 2: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	15, // 3: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	14, // 4: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	1,  // 5: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	0,  // 6: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	39, // 7: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	84, // 8: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	45, // 9: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	34, // 10: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	36, // 11: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	39, // 12: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	41, // 13: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	43, // 14: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	2,  // 15: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	37, // 16: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	48, // 17: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	37, // 18: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	16, // 19: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	3,  // 20: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	38, // 21: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	85, // 22: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	40, // 23: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	0,  // 24: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	42, // 25: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	44, // 26: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	37, // 27: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	48, // 28: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	46, // 29: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	4,  // 30: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	47, // 31: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	45, // 32: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	52, // 33: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	51, // 34: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	52, // 35: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	56, // 36: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	57, // 37: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	55, // 38: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	59, // 39: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	52, // 40: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	54, // 41: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	58, // 42: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	78, // 43: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	47, // 44: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	60, // 45: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	52, // 46: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	52, // 47: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	37, // 48: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	52, // 49: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	52, // 50: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	70, // 51: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	1,  // 52: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	0,  // 53: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	70, // 54: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	70, // 55: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	77, // 56: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	78, // 57: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	40, // 58: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	80, // 59: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	55, // 60: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	79, // 61: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	70, // 62: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	5,  // 63: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	6,  // 64: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	8,  // 65: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	9,  // 66: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	10, // 67: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	11, // 68: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	13, // 69: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	17, // 70: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	18, // 71: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	20, // 72: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	22, // 73: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	23, // 74: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	24, // 75: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	26, // 76: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	27, // 77: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	29, // 78: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	30, // 79: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	32, // 80: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	49, // 81: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	53, // 82: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	61, // 83: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	60, // 84: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	64, // 85: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	66, // 86: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	68, // 87: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	30, // 88: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	32, // 89: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	71, // 90: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	73, // 91: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	75, // 92: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	81, // 93: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	36, // 94: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	7,  // 95: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	36, // 96: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	35, // 97: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	35, // 98: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	12, // 99: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	36, // 100: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	35, // 101: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	19, // 102: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	21, // 103: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	39, // 104: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	35, // 105: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	25, // 106: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	35, // 107: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	28, // 108: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	45, // 109: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	31, // 110: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	33, // 111: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	50, // 112: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	45, // 113: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	62, // 114: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	63, // 115: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	65, // 116: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	67, // 117: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	69, // 118: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	31, // 119: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	33, // 120: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72, // 121: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	74, // 122: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	76, // 123: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	82, // 124: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	94, // [94:125] is the sub-list for method output_type
-	63, // [63:94] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	37, // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	85, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	0,  // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
+	15, // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	16, // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	15, // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	2,  // 6: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	1,  // 7: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	40, // 8: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	86, // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,  // 10: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	47, // 11: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	35, // 12: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	37, // 13: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	40, // 14: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	43, // 15: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	45, // 16: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	3,  // 17: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	38, // 18: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	50, // 19: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	38, // 20: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	17, // 21: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	4,  // 22: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	39, // 23: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	87, // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	41, // 25: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	1,  // 26: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	42, // 27: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	44, // 28: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	46, // 29: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	38, // 30: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	50, // 31: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	48, // 32: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	5,  // 33: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	49, // 34: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	47, // 35: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	54, // 36: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	53, // 37: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	54, // 38: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	58, // 39: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	59, // 40: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	57, // 41: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	82, // 42: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	61, // 43: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	54, // 44: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	56, // 45: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	60, // 46: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	80, // 47: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	49, // 48: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,  // 49: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	62, // 50: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	54, // 51: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	54, // 52: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	38, // 53: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	54, // 54: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	54, // 55: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	72, // 56: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	2,  // 57: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	1,  // 58: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	72, // 59: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	72, // 60: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	79, // 61: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	80, // 62: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	41, // 63: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	82, // 64: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	57, // 65: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	81, // 66: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	72, // 67: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	6,  // 68: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	7,  // 69: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	9,  // 70: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	10, // 71: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	11, // 72: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	12, // 73: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	14, // 74: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	18, // 75: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	19, // 76: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	21, // 77: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	23, // 78: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	24, // 79: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	25, // 80: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	27, // 81: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	28, // 82: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	30, // 83: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	31, // 84: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	33, // 85: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	51, // 86: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	55, // 87: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	63, // 88: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	62, // 89: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	66, // 90: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	68, // 91: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	70, // 92: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	31, // 93: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	33, // 94: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	73, // 95: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	75, // 96: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	77, // 97: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	83, // 98: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	37, // 99: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	8,  // 100: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	37, // 101: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	36, // 102: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	36, // 103: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	13, // 104: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	37, // 105: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	36, // 106: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	20, // 107: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	22, // 108: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	40, // 109: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	36, // 110: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	26, // 111: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	36, // 112: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	29, // 113: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	47, // 114: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	32, // 115: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	34, // 116: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	52, // 117: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	47, // 118: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	64, // 119: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	65, // 120: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	67, // 121: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	69, // 122: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	71, // 123: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	32, // 124: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	34, // 125: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	74, // 126: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	76, // 127: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	78, // 128: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	84, // 129: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	99, // [99:130] is the sub-list for method output_type
+	68, // [68:99] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -6762,8 +7049,8 @@ func file_fermata_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
-			NumEnums:      5,
-			NumMessages:   81,
+			NumEnums:      6,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
