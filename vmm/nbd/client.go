@@ -1,5 +1,6 @@
-// Package nbd is a client for the NBD (network block device) server of QEMU. It flushes and reads
-// exports, and asks which parts of them have a property, such as having been written to.
+// Package nbd speaks the NBD (network block device) protocol. Client flushes and reads the exports of
+// QEMU's server, and asks which parts of them have a property, such as having been written to. Server
+// offers disks to QEMU and other programs.
 //
 // Protocol: https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md
 package nbd
