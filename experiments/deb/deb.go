@@ -48,6 +48,20 @@ func (s Source) Resolve(ctx context.Context, packages ...string) ([]Archive, err
 	return archives, nil
 }
 
+// WithDependencies returns the names of the packages and of all that they depend on, as apt would
+// install them on an empty system.
+func (s Source) WithDependencies(ctx context.Context, packages ...string) (all []string, err error) {
+	plan, err := s.AptGet(ctx, "", append([]string{
+		"install", "--simulate", "--no-install-recommends", "-o", "Dir::State::status=/dev/null", "-o", "Dir::Cache::pkgcache=",
+	}, packages...)...)
+	for line := range strings.Lines(plan) {
+		if words := strings.Fields(line); len(words) > 1 && words[0] == "Inst" {
+			all = append(all, words[1])
+		}
+	}
+	return all, err
+}
+
 // AptGet runs apt-get in dir and returns its standard output.
 func (s Source) AptGet(ctx context.Context, dir string, args ...string) (string, error) {
 	// Without this option, apt would change to a user that cannot write to dir.

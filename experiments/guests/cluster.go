@@ -7,7 +7,7 @@
 // host only reads the results from the consoles and sends nothing to a running guest.
 //
 // Start with Cluster, which describes the guests before a run, and Summary, which has the
-// results after it.
+// results after it. DiskGuest describes another kind of guest, which runs the host's commands.
 package guests
 
 import (

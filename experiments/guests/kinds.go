@@ -224,6 +224,12 @@ type TallyBad struct {
 	Got        string
 }
 
+// Churn is the result of "churn mix".
+type Churn struct {
+	Bytes uint64  // read and written
+	P99   Seconds // latency of a request
+}
+
 // decoders holds the function that decodes the body of each known kind of line.
 var decoders = map[string]func(*values) any{
 	"READY": func(v *values) any {
@@ -305,6 +311,7 @@ var decoders = map[string]func(*values) any{
 	"TALLY-BAD": func(v *values) any {
 		return TallyBad{What: v.text("what"), Host: v.text("host"), Want: v.count("want"), Got: v.text("got")}
 	},
+	"CHURN": func(v *values) any { return Churn{Bytes: v.count("bytes"), P99: v.seconds("p99")} },
 	"DIRTY-BAD": func(v *values) any {
 		return DirtyBad{Page: v.count("page"), Generation: v.count("generation"), Fault: v.text("fault"),
 			FoundPage: v.count("found-page"), FoundGeneration: v.count("found-generation")}

@@ -29,6 +29,8 @@ var compiled = []program{
 	{name: "canary", sources: []string{"canary.c", "books.c", "wire.c", "stream.c", "kernel.c", "line.c"}},
 	{name: "secret", sources: []string{"secret.c", "line.c"}},
 	{name: "dirty", sources: []string{"dirty.c", "pattern.c", "records.c", "line.c"}},
+	{name: "scribe", sources: []string{"scribe.c", "pattern.c", "line.c"}},
+	{name: "churn", sources: []string{"churn.c", "line.c"}},
 	{name: "tally", sources: []string{"tally.c", "resp.c", "line.c"}},
 	{name: "jacobi", sources: []string{"jacobi.c", "line.c"}, mpi: true},
 }
@@ -70,7 +72,7 @@ func compile(ctx context.Context, dir, root, tool string) (string, error) {
 	if err := copyFile(tool, filepath.Join(dir, toolName), 0o755); err != nil {
 		return "", err
 	}
-	for _, script := range []string{"init", "rsh"} {
+	for _, script := range []string{"init", "rsh", "modprobe", "serve", "bank"} {
 		text, err := fs.ReadFile(sources, script)
 		if err != nil {
 			return "", err

@@ -44,6 +44,7 @@ type image struct {
 	root        tree   // the root filesystem of all guests
 	mpi         tree   // the part of root that is Open MPI, without the C library; for the host
 	apps        tree   // applications that only some guests run, unpacked over root
+	disks       tree   // the root filesystem of guests with disks
 	kernel      string // path of the kernel
 	initrdBytes int64  // size of the compressed root, once written
 }
@@ -65,7 +66,7 @@ func layOut(root, programs string) (*image, error) {
 	}
 	im := &image{root: tree{}, mpi: tree{}, apps: tree{}, kernel: kernel}
 	im.root.put("dev/console", node{mode: fs.ModeDevice | fs.ModeCharDevice | 0o600, rdev: [2]uint32{5, 1}})
-	for _, step := range []func(root, programs string) error{im.addBusybox, im.addPrograms, im.addModules, im.addMPI, im.addAgent, im.addApps} {
+	for _, step := range []func(root, programs string) error{im.addBusybox, im.addPrograms, im.addModules, im.addMPI, im.addAgent, im.addApps, im.addDisks} {
 		if err := step(root, programs); err != nil {
 			return nil, err
 		}
@@ -109,7 +110,10 @@ func (im *image) addPrograms(_, programs string) error {
 	return nil
 }
 
-func (im *image) addModules(root, _ string) error {
+func (im *image) addModules(root, _ string) error { return im.root.addModules(root, "order", modules) }
+
+// addModules adds kernel modules, and a file named list that has their names.
+func (t tree) addModules(root, list string, modules []string) error {
 	dir, err := one(filepath.Join(root, "lib", "modules", "*"))
 	if err != nil {
 		return err
@@ -121,10 +125,10 @@ func (im *image) addModules(root, _ string) error {
 		if err != nil {
 			return err
 		}
-		im.root.file("modules/"+name+".ko", 0o644, data)
+		t.file("modules/"+name+".ko", 0o644, data)
 		fmt.Fprintln(&order, name)
 	}
-	im.root.file("modules/order", 0o644, order.Bytes())
+	t.file("modules/"+list, 0o644, order.Bytes())
 	return nil
 }
 

@@ -10,6 +10,7 @@
 //	vmlinuz           the kernel of the package linux-image-*-cloud-amd64, unmodified
 //	initrd.img        busybox, virtio modules, Open MPI, QEMU's guest agent and our programs
 //	initrd-apps.img   the same, and HPC Challenge, Redis and its client
+//	initrd-disks.img  busybox, modules for disks and file systems, and programs that use disks
 //	jacobi            the guests' MPI program
 //	canary            the guests' sender of numbered datagrams
 //	dirty             the guests' writer of memory
