@@ -13,6 +13,9 @@ guests:
       - name: root
         path: /srv/images/debian.qcow2
         format: qcow2
+        # Instead of path and format, a disk may name a base image in the repository:
+        # image: debian
+        size: 40GiB # default: the size of the base image
         # Limit for the data that the guest writes. Default: all free space of the node.
         quota: 20GiB
         # What happens when a write fails. enospc, the default, pauses the guest while the
@@ -39,5 +42,13 @@ guests:
         path: /srv/images/reference.raw
         format: raw
         read_only: true
+      - name: scratch # empty at first
+        size: 1TiB
+        bus: virtio-scsi # default: virtio-blk
+        no_flush: true # the guest's flushes do not wait for the node's disk
+      - name: tools
+        path: /srv/images/tools.iso
+        format: raw
+        cdrom: true
     nics:
       - network: lan

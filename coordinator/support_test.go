@@ -40,3 +40,29 @@ func TestCreate_UnsupportedMachine(t *testing.T) {
 		t.Errorf("machine supported by the guest's node: %v", err)
 	}
 }
+
+// An agent of an earlier version would ignore the fields of a disk that it does not know.
+func TestCreate_AgentTooOldForDisk(t *testing.T) {
+	c := newRig(t).start(0)
+	for name, features := range map[string][]string{"old": nil, "new": api.Features()} {
+		_, err := c.registry.Register(t.Context(), &api.RegisterRequest{Node: &api.NodeInfo{
+			Name: name, Address: "127.0.0.1:1", FabricAddress: "127.0.0.1:1", Features: features,
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	create := func(node, key string) error {
+		yaml := "{name: " + node + ", guests: [{name: a, memory: 64MiB, node: " + node + ", disks: [{name: d, path: /d, format: raw, " + key + "}]}]}"
+		_, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(yaml)})
+		return err
+	}
+	for _, key := range []string{"size: 1GiB", "bus: virtio-scsi", "cdrom: true", "no_flush: true"} {
+		wantFault(t, create("old", key), fault.Mismatch, "node old is too old for disk d")
+	}
+	for node, key := range map[string]string{"old": "bus: virtio-blk", "new": "bus: virtio-scsi"} {
+		if err := create(node, key); err != nil {
+			t.Errorf("%s on node %s: %v", key, node, err)
+		}
+	}
+}

@@ -29,7 +29,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Cpus: uint32(runtime.NumCPU()), QemuVersion: a.keeper.QEMU.Version.String(), Kernel: kernelRelease(),
 		Kvm: canKVM(), Version: a.cfg.Version, Incarnation: a.incarnation,
 		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU),
-		RepositoryProblem: a.storage.Problem(),
+		RepositoryProblem: a.storage.Problem(), Features: api.Features(),
 	}
 	if id := a.cfg.Identity; id != nil {
 		info.CertificateNotAfterUnixNs = id.NotAfter().UnixNano()

@@ -341,7 +341,8 @@ func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	info := &api.NodeInfo{
-		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
+		Features: api.Features(),
+		Name:     a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation),
 	}

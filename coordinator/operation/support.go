@@ -12,10 +12,16 @@ import (
 	"fermata/protocol/text"
 )
 
-// unsupported describes which parts of a guest's machine the QEMU of a node does not
-// support. It returns an empty string if QEMU supports all of them, or if the node has not
-// reported what it supports.
+// unsupported describes which parts of a guest's machine the agent or the QEMU of a node does
+// not support. It returns an empty string if they support all of them. A QEMU about which the
+// node has reported nothing is assumed to support everything.
 func unsupported(g spec.Guest, node *api.NodeInfo) string {
+	for _, d := range g.Disks {
+		plain := d.Image == "" && d.SizeBytes == 0 && d.Bus == "" && !d.CDROM && !d.NoFlush
+		if !plain && !slices.Contains(node.GetFeatures(), api.FeatureDiskKinds) {
+			return fmt.Sprintf("the agent of node %s is too old for disk %s: it does not know image, size, bus, cdrom and no_flush; upgrade it", node.GetName(), d.Name)
+		}
+	}
 	can := node.GetQemuSupport()
 	if can == nil || g.Adopt != "" {
 		return ""
@@ -63,7 +69,7 @@ func machineVersion(name string) (family string, version int) {
 	return name[:i], major*100 + minor
 }
 
-// unfit returns, for each guest, the nodes whose QEMU does not support its machine.
+// unfit returns, for each guest, the nodes that do not support its machine.
 //
 // On error (mismatch) some guest can run on no node, or not on the node to which it is
 // bound.

@@ -61,9 +61,14 @@ type (
 	}
 	fileDisk struct {
 		Name     string `yaml:"name"`
-		Path     string `yaml:"path"`
-		Format   string `yaml:"format"`
+		Image    string `yaml:"image,omitempty"`
+		Path     string `yaml:"path,omitempty"`
+		Format   string `yaml:"format,omitempty"`
+		Size     string `yaml:"size,omitempty"`
+		Bus      string `yaml:"bus,omitempty"`
+		CDROM    bool   `yaml:"cdrom,omitempty"`
 		ReadOnly bool   `yaml:"read_only,omitempty"`
+		NoFlush  bool   `yaml:"no_flush,omitempty"`
 		Werror   string `yaml:"werror,omitempty"`
 		Rerror   string `yaml:"rerror,omitempty"`
 		Quota    string `yaml:"quota,omitempty"`
@@ -131,7 +136,13 @@ func fileGuestOf(g *Guest) fileGuest {
 		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, ExcludedMemory: fileRanges(g.ExcludedMemory),
 	}
 	for _, d := range g.Disks {
-		disk := fileDisk{Name: d.Name, Path: escape(d.Path), Format: d.Format, ReadOnly: d.ReadOnly, Werror: d.WriteError, Rerror: d.ReadError}
+		disk := fileDisk{
+			Name: d.Name, Image: d.Image, Path: escape(d.Path), Format: d.Format, Bus: d.Bus, CDROM: d.CDROM,
+			ReadOnly: d.ReadOnly, NoFlush: d.NoFlush, Werror: d.WriteError, Rerror: d.ReadError,
+		}
+		if d.SizeBytes != 0 {
+			disk.Size = formatSize(d.SizeBytes)
+		}
 		if d.QuotaBytes != 0 {
 			disk.Quota = formatSize(d.QuotaBytes)
 		}

@@ -174,15 +174,15 @@ func (p place) pages() (uint64, bool) {
 	return n, true
 }
 
-// quota reads how much space of a node's file system a disk may use.
-func (p place) quota() uint64 {
+// sizeBetween reads a size of least to most bytes that is a multiple of step.
+func (p place) sizeBetween(least, most, step uint64) uint64 {
 	s, ok := p.text()
 	if !ok {
 		return 0
 	}
 	n, ok := parseSize(s)
-	if !ok || n < minQuota || n > maxQuota || n%quotaStep != 0 {
-		p.problem("%s is not a size between %s and %s, in steps of %s (such as 20GiB)", clip(s), formatSize(minQuota), formatSize(maxQuota), formatSize(quotaStep))
+	if !ok || n < least || n > most || n%step != 0 {
+		p.problem("%s is not a size between %s and %s, in steps of %s (such as 20GiB)", clip(s), formatSize(least), formatSize(most), formatSize(step))
 		return 0
 	}
 	return n

@@ -137,9 +137,17 @@ type Guest struct {
 // Disk is one disk of a guest.
 type Disk struct {
 	Name     string
-	Path     string // base image on the node, never written
-	Format   string // raw or qcow2
 	ReadOnly bool
+
+	// A disk has at most one base image, which is never written. Without one, it is empty at first.
+	Image  string // name of a base image in the repository
+	Path   string // base image on the node
+	Format string // of Path: raw or qcow2
+
+	SizeBytes uint64 // 0: the size of the base image
+	Bus       string // virtio-scsi; empty: virtio-blk
+	CDROM     bool   // implies ReadOnly and virtio-scsi
+	NoFlush   bool   // the node ignores the guest's requests to flush the disk
 
 	// WriteError and ReadError say what happens when the node cannot execute a write or a
 	// read. By default (empty), a guest whose write finds no space on the node is paused
@@ -180,7 +188,11 @@ func (s *Spec) GuestSpecs() []*api.GuestSpec {
 			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})
 		}
 		for _, d := range g.Disks {
-			a.Disks = append(a.Disks, &api.DiskSpec{Name: d.Name, Path: d.Path, Format: d.Format, ReadOnly: d.ReadOnly, Werror: d.WriteError, Rerror: d.ReadError, QuotaBytes: d.QuotaBytes})
+			a.Disks = append(a.Disks, &api.DiskSpec{
+				Name: d.Name, Image: d.Image, Path: d.Path, Format: d.Format, SizeBytes: d.SizeBytes,
+				Bus: d.Bus, Cdrom: d.CDROM, ReadOnly: d.ReadOnly, NoFlush: d.NoFlush,
+				Werror: d.WriteError, Rerror: d.ReadError, QuotaBytes: d.QuotaBytes,
+			})
 		}
 		for _, n := range g.NICs {
 			a.Nics = append(a.Nics, &api.NICSpec{Name: n.Name, Network: n.Network, Mac: n.MAC, Mtu: s.mtu(n.Network), Bridge: s.network(n.Network).Bridge})

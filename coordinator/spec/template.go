@@ -22,11 +22,6 @@ type template struct {
 	nics                    []nicTemplate
 }
 
-type diskTemplate struct {
-	disk Disk // without the path
-	path pattern
-}
-
 type nicTemplate struct {
 	nic     NIC
 	network place
@@ -144,65 +139,6 @@ func decodeRanges(at place) (ranges []extent.Extent) {
 	return ranges
 }
 
-func (t *template) decodeDisks(at place) {
-	for _, item := range at.items(maxDisks) {
-		f, ok := item.fields("name", "path", "format", "read_only", "werror", "rerror", "quota")
-		if !ok {
-			continue
-		}
-		var d diskTemplate
-		if p, given := f["name"]; given {
-			d.disk.Name = p.word()
-			if d.disk.Name != "" && slices.ContainsFunc(t.disks, func(o diskTemplate) bool { return o.disk.Name == d.disk.Name }) {
-				p.problem("this guest already has a disk %s", clip(d.disk.Name))
-			}
-		} else {
-			missing(item, "name")
-		}
-		d.path = patternAt(f["path"])
-		switch {
-		case !f["path"].present():
-			missing(item, "path")
-		case f["path"].emptyText():
-			f["path"].problem("is empty")
-		}
-		if p, given := f["format"]; given {
-			d.disk.Format = p.oneOf("raw", "qcow2")
-		} else {
-			// The format is never guessed. The guest could write a qcow2 header into a raw
-			// disk and name any file of the node as its backing file.
-			missing(item, "format")
-		}
-		if p, given := f["read_only"]; given {
-			d.disk.ReadOnly = p.boolean()
-		}
-		d.disk.decodeErrors(f)
-		t.disks = append(t.disks, d)
-	}
-}
-
-// decodeErrors reads how to handle requests that the node cannot execute.
-func (d *Disk) decodeErrors(f map[string]place) {
-	if p, given := f["rerror"]; given {
-		if d.ReadError = p.oneOf("report", "stop"); d.ReadError == "report" {
-			d.ReadError = "" // the default
-		}
-	}
-	for _, key := range []string{"werror", "quota"} {
-		if p, given := f[key]; given && d.ReadOnly {
-			p.problem("has no effect on a read-only disk")
-		}
-	}
-	if p, given := f["werror"]; given {
-		if d.WriteError = p.oneOf("enospc", "stop", "report"); d.WriteError == "enospc" {
-			d.WriteError = "" // the default
-		}
-	}
-	if p, given := f["quota"]; given {
-		d.QuotaBytes = p.quota()
-	}
-}
-
 func (t *template) decodeNICs(at place) {
 	for i, item := range at.items(maxNICs) {
 		f, ok := item.fields("network", "name", "mac")
@@ -245,6 +181,8 @@ func (t *template) check(at place) {
 		}
 		if len(t.disks) == 0 {
 			at.problem("nothing to boot: give a kernel or a disk")
+		} else if !slices.ContainsFunc(t.disks, func(d diskTemplate) bool { return !d.empty() }) {
+			at.problem("nothing to boot: all disks are empty; give a kernel, or a disk with an image or a path")
 		}
 	}
 }

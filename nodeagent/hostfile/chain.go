@@ -15,8 +15,13 @@ import (
 // first image, and each image names the next. Rules must allow each of them, and its format must be
 // given: if the format were guessed from the content, whoever wrote the content could choose it.
 //
+// It returns nil for an empty path: such a disk has no base image on the node.
+//
 // On error it returns the images that it has opened, and the caller must close them too.
 func (f *Files) OpenChain(ctx context.Context, path string, format qemu.DiskFormat) (*qemu.Image, error) {
+	if path == "" {
+		return nil, nil
+	}
 	var top *qemu.Image
 	next := &top
 	for depth := 0; ; depth++ {
@@ -74,8 +79,11 @@ func readHeader(r io.ReaderAt) (qcow2.Header, error) {
 	return h, err
 }
 
-// imageSize returns the size of the disk that an image contains, in bytes.
+// imageSize returns the size of the disk that an image contains, in bytes; 0 for nil.
 func (f *Files) imageSize(ctx context.Context, base *qemu.Image) (uint64, error) {
+	if base == nil {
+		return 0, nil
+	}
 	if base.Format == qemu.QCOW2 {
 		return base.Header.Size, nil
 	}

@@ -16,9 +16,13 @@ import (
 func OverlayPath(dir, disk string) string { return filepath.Join(dir, "disk-"+disk+".qcow2") }
 
 // NewOverlay describes the copy-on-write file that receives a guest's writes to a disk, so that the
-// base image is never written. It holds nothing yet.
+// base image is never written. It holds nothing yet. base is nil for an empty disk.
 func (f *Files) NewOverlay(ctx context.Context, spec *api.DiskSpec, base *qemu.Image) (qcow2.Overlay, error) {
 	size, err := f.imageSize(ctx, base)
+	if err == nil && spec.SizeBytes != 0 && spec.SizeBytes < size {
+		err = fault.New(fault.Invalid, "its size is %d bytes, but its base image has %d; raise the size, or leave it out", spec.SizeBytes, size)
+	}
+	size = max(size, spec.SizeBytes)
 	// QEMU rounds the size of a disk up to whole sectors.
 	return qcow2.Overlay{Size: (int64(size) + 511) &^ 511, Backing: spec.Path, BackingFormat: spec.Format}, err
 }

@@ -15,6 +15,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu"
+	"fermata/vmm/qemu/disk"
 )
 
 // placeDisks opens the images of the guest's disks, and creates or restores the overlays. The
@@ -31,6 +32,9 @@ func (b *builder) placeDisks(ctx context.Context) (disks []qemu.Disk, err error)
 }
 
 func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk, error) {
+	if spec.Image != "" {
+		return qemu.Disk{}, fault.New(fault.Invalid, "this agent cannot use base images in the repository; give a path")
+	}
 	base, err := b.keeper.Files.OpenChain(ctx, spec.Path, qemu.DiskFormat(spec.Format))
 	if err == nil {
 		err = b.keeper.Images.Check(ctx, b.image, spec.Name, base)
@@ -40,7 +44,7 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	}
 	d := diskOf(b.guest, spec)
 	if spec.ReadOnly {
-		d.Backing, d.File, d.Header = base.Backing, base.File, base.Header
+		d.Backing, d.Device, d.File, d.Header = base.Backing, base.Device, base.File, base.Header
 		return d, nil
 	}
 	d.Backing = base
@@ -64,8 +68,13 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 // diskOf converts a disk's specification to the driver's configuration, without its images.
 func diskOf(g *guest.Guest, spec *api.DiskSpec) qemu.Disk {
 	d := qemu.Disk{
-		Name: spec.Name, Path: spec.Path, Format: qemu.DiskFormat(spec.Format), ReadOnly: spec.ReadOnly,
+		Name: spec.Name, Path: spec.Path, Format: qemu.DiskFormat(spec.Format), ReadOnly: spec.ReadOnly, NoFlush: spec.NoFlush,
 		WriteError: qemu.OnError(spec.Werror), ReadError: qemu.OnError(spec.Rerror), QuotaBytes: spec.QuotaBytes,
+	}
+	if spec.Cdrom {
+		d.Drive = disk.SCSICDROM
+	} else if spec.Bus == api.BusSCSI {
+		d.Drive = disk.SCSIDisk
 	}
 	if !d.ReadOnly {
 		d.Path, d.Format = hostfile.OverlayPath(g.Dir, spec.Name), qemu.QCOW2
@@ -99,10 +108,15 @@ func (b *builder) createOverlay(ctx context.Context, path string, spec *api.Disk
 func (k *Keeper) planOverlay(ctx context.Context, reader *repository.Reader, image *api.GuestImage, spec *api.DiskSpec, base *qemu.Image) (*qcow2.Layout, error) {
 	overlay, err := k.Files.NewOverlay(ctx, spec, base)
 	if err == nil && image != nil {
+		// The disk may have been resized.
+		overlay.Size = int64(storage.Find(image, storage.KindDiskData, spec.Name).GetSizeBytes())
 		overlay.Held, overlay.NonZero, err = storage.DiskClusters(ctx, reader, image, spec.Name, overlay.Size)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if overlay.Backing == "" {
+		overlay.Held = overlay.NonZero // zeros have nothing to hide, so they need no tables
 	}
 	layout, err := overlay.Layout()
 	return layout, fault.Wrap(fault.Invalid, err, "")

@@ -178,7 +178,7 @@ func TestPlaceDisks_Refuses(t *testing.T) {
 		"no header":  {map[string]repository.Source{storage.KindDisk: data}, 0, fault.Corrupt, "invalid qcow2 header"},
 		"no map":     {map[string]repository.Source{storage.KindDiskData: data}, 0, fault.Corrupt, "does not contain this disk"},
 		"no disk":    {nil, 0, fault.Corrupt, "does not contain this disk"},
-		"other size": {map[string]repository.Source{storage.KindDiskData: sourceOf(now[:4096], extent.Set{}), storage.KindDiskMap: bitmap}, 0, fault.Mismatch, "had 4096 bytes"},
+		"other size": {map[string]repository.Source{storage.KindDiskData: sourceOf(make([]byte, 4<<20), extent.Set{}), storage.KindDiskMap: bitmap}, 0, fault.Corrupt, "the map of the disk has"},
 		"large map":  {map[string]repository.Source{storage.KindDiskData: data, storage.KindDiskMap: sourceOf(now, extent.Set{})}, 0, fault.Corrupt, "want 1"},
 	} {
 		r.spec.QuotaBytes = c.quota

@@ -3,7 +3,6 @@ package lifecycle
 import (
 	"errors"
 	"net"
-	"path/filepath"
 
 	"fermata/nodeagent/guest"
 	"fermata/protocol/api"
@@ -77,8 +76,8 @@ func checkGuest(spec *api.GuestSpec) error {
 	}
 	for _, d := range spec.GetDisks() {
 		errs = append(errs, guest.CheckName("disk", d.GetName()))
-		if !filepath.IsAbs(d.GetPath()) {
-			invalid("disk %s: path %q is not absolute", d.GetName(), d.GetPath())
+		if err := d.Check(); err != nil {
+			invalid("disk %s: %v", d.GetName(), err)
 		}
 		if names["disk "+d.GetName()] {
 			invalid("disk %s: given twice", d.GetName())

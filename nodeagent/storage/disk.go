@@ -37,8 +37,8 @@ func DiskClusters(ctx context.Context, reader *repository.Reader, image *api.Gue
 	switch {
 	case data == nil || bitmap == nil:
 		return nil, nil, fault.New(fault.Corrupt, "the image of guest %s does not contain this disk", image.GetGuest())
-	case data.SizeBytes != uint64(size):
-		return nil, nil, fault.New(fault.Mismatch, "the disk had %d bytes when the checkpoint was taken, but its base image now has %d", data.SizeBytes, size)
+	case data.SizeBytes != uint64(size) || data.SizeBytes > uint64(object.MaxImageBytes):
+		return nil, nil, fault.New(fault.Corrupt, "the disk has an impossible size of %d bytes", data.SizeBytes)
 	case bitmap.SizeBytes != uint64(qcow2.ClustersLen(size)):
 		return nil, nil, fault.New(fault.Corrupt, "the map of the disk has %d bytes, want %d", bitmap.SizeBytes, qcow2.ClustersLen(size))
 	}

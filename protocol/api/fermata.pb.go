@@ -3377,6 +3377,7 @@ type Assignment struct {
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	MemoryBytes   uint64                 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	Vcpus         uint32                 `protobuf:"varint,4,opt,name=vcpus,proto3" json:"vcpus,omitempty"`
+	Disks         []*DiskReport          `protobuf:"bytes,5,rep,name=disks,proto3" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3437,6 +3438,13 @@ func (x *Assignment) GetVcpus() uint32 {
 		return x.Vcpus
 	}
 	return 0
+}
+
+func (x *Assignment) GetDisks() []*DiskReport {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
 }
 
 type VerifyReport struct {
@@ -3588,8 +3596,11 @@ type NodeInfo struct {
 	RepositoryProblem         string                 `protobuf:"bytes,17,opt,name=repository_problem,json=repositoryProblem,proto3" json:"repository_problem,omitempty"`                                // why the node cannot use its repository; empty: it can
 	QemuSupport               *QEMUSupport           `protobuf:"bytes,18,opt,name=qemu_support,json=qemuSupport,proto3" json:"qemu_support,omitempty"`                                                  // absent if the agent is too old to report it
 	CertificateNotAfterUnixNs int64                  `protobuf:"varint,19,opt,name=certificate_not_after_unix_ns,json=certificateNotAfterUnixNs,proto3" json:"certificate_not_after_unix_ns,omitempty"` // when the agent's certificate expires; 0: it has none
-	unknownFields             protoimpl.UnknownFields
-	sizeCache                 protoimpl.SizeCache
+	// features names parts of requests that the agent knows, and that older agents would ignore. The
+	// coordinator places a guest only on a node with the features that it needs.
+	Features      []string `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeInfo) Reset() {
@@ -3753,6 +3764,13 @@ func (x *NodeInfo) GetCertificateNotAfterUnixNs() int64 {
 		return x.CertificateNotAfterUnixNs
 	}
 	return 0
+}
+
+func (x *NodeInfo) GetFeatures() []string {
+	if x != nil {
+		return x.Features
+	}
+	return nil
 }
 
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
@@ -6490,13 +6508,14 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11firmware_replaced\x18\n" +
 	" \x03(\tR\x10firmwareReplaced\x12%\n" +
 	"\x0ememory_missing\x18\v \x03(\tR\rmemoryMissing\x12\x1a\n" +
-	"\bwarnings\x18\f \x03(\tR\bwarnings\"o\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\"\x9d\x01\n" +
 	"\n" +
 	"Assignment\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12\x14\n" +
-	"\x05vcpus\x18\x04 \x01(\rR\x05vcpus\"\x95\x01\n" +
+	"\x05vcpus\x18\x04 \x01(\rR\x05vcpus\x12,\n" +
+	"\x05disks\x18\x05 \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\"\x95\x01\n" +
 	"\fVerifyReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12*\n" +
@@ -6507,7 +6526,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xb8\x05\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xd4\x05\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -6528,7 +6547,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\auplinks\x18\x10 \x03(\v2\x18.fermata.v1.UplinkStatusR\auplinks\x12-\n" +
 	"\x12repository_problem\x18\x11 \x01(\tR\x11repositoryProblem\x12:\n" +
 	"\fqemu_support\x18\x12 \x01(\v2\x17.fermata.v1.QEMUSupportR\vqemuSupport\x12@\n" +
-	"\x1dcertificate_not_after_unix_ns\x18\x13 \x01(\x03R\x19certificateNotAfterUnixNs\"Q\n" +
+	"\x1dcertificate_not_after_unix_ns\x18\x13 \x01(\x03R\x19certificateNotAfterUnixNs\x12\x1a\n" +
+	"\bfeatures\x18\x14 \x03(\tR\bfeatures\"Q\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
@@ -6895,141 +6915,142 @@ var file_fermata_proto_goTypes = []any{
 	nil,                             // 87: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	37, // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	85, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
-	0,  // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	15, // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	16, // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	15, // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	2,  // 6: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	1,  // 7: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	40, // 8: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	86, // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,  // 10: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	47, // 11: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	35, // 12: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	37, // 13: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	40, // 14: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	43, // 15: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	45, // 16: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	3,  // 17: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	38, // 18: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	50, // 19: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	38, // 20: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	17, // 21: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	4,  // 22: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	39, // 23: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	87, // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	41, // 25: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	1,  // 26: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	42, // 27: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	44, // 28: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	46, // 29: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	38, // 30: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	50, // 31: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	48, // 32: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	5,  // 33: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	49, // 34: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	47, // 35: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	54, // 36: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	53, // 37: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	54, // 38: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	58, // 39: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	59, // 40: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	57, // 41: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	82, // 42: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	61, // 43: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	54, // 44: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	56, // 45: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	60, // 46: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	80, // 47: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	49, // 48: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,  // 49: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	62, // 50: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	54, // 51: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	54, // 52: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	38, // 53: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	54, // 54: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	54, // 55: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	72, // 56: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	2,  // 57: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	1,  // 58: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	72, // 59: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	72, // 60: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	79, // 61: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	80, // 62: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	41, // 63: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	82, // 64: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	57, // 65: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	81, // 66: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	72, // 67: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	6,  // 68: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	7,  // 69: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	9,  // 70: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	10, // 71: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	11, // 72: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	12, // 73: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	14, // 74: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	18, // 75: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	19, // 76: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	21, // 77: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	23, // 78: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	24, // 79: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	25, // 80: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	27, // 81: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	28, // 82: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	30, // 83: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	31, // 84: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	33, // 85: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	51, // 86: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	55, // 87: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	63, // 88: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	62, // 89: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	66, // 90: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	68, // 91: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	70, // 92: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	31, // 93: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	33, // 94: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	73, // 95: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	75, // 96: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	77, // 97: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	83, // 98: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	37, // 99: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	8,  // 100: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	37, // 101: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	36, // 102: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	36, // 103: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	13, // 104: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	37, // 105: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	36, // 106: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	20, // 107: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	22, // 108: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	40, // 109: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	36, // 110: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	26, // 111: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	36, // 112: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	29, // 113: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	47, // 114: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	32, // 115: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	34, // 116: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	52, // 117: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	47, // 118: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	64, // 119: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	65, // 120: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	67, // 121: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	69, // 122: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	71, // 123: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	32, // 124: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	34, // 125: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	74, // 126: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	76, // 127: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	78, // 128: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	84, // 129: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	99, // [99:130] is the sub-list for method output_type
-	68, // [68:99] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	37,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	85,  // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	0,   // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
+	15,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	16,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	15,  // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	2,   // 6: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	1,   // 7: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	40,  // 8: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	86,  // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 10: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	47,  // 11: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	35,  // 12: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	37,  // 13: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	40,  // 14: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	43,  // 15: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	45,  // 16: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	3,   // 17: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	38,  // 18: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	50,  // 19: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	38,  // 20: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	17,  // 21: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	4,   // 22: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	39,  // 23: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	87,  // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	41,  // 25: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	1,   // 26: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	42,  // 27: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	44,  // 28: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	42,  // 29: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	46,  // 30: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	38,  // 31: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	50,  // 32: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	48,  // 33: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	5,   // 34: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	49,  // 35: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	47,  // 36: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	54,  // 37: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	53,  // 38: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	54,  // 39: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	58,  // 40: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	59,  // 41: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	57,  // 42: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	82,  // 43: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	61,  // 44: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	54,  // 45: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	56,  // 46: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	60,  // 47: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	80,  // 48: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	49,  // 49: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 50: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	62,  // 51: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	54,  // 52: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	54,  // 53: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	38,  // 54: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	54,  // 55: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	54,  // 56: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	72,  // 57: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	2,   // 58: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	1,   // 59: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	72,  // 60: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	72,  // 61: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	79,  // 62: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	80,  // 63: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	41,  // 64: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	82,  // 65: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	57,  // 66: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	81,  // 67: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	72,  // 68: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	6,   // 69: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	7,   // 70: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	9,   // 71: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	10,  // 72: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	11,  // 73: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	12,  // 74: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	14,  // 75: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	18,  // 76: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	19,  // 77: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	21,  // 78: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	23,  // 79: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	24,  // 80: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	25,  // 81: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	27,  // 82: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	28,  // 83: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	30,  // 84: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	31,  // 85: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	33,  // 86: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	51,  // 87: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	55,  // 88: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	63,  // 89: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	62,  // 90: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	66,  // 91: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	68,  // 92: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	70,  // 93: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	31,  // 94: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	33,  // 95: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	73,  // 96: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	75,  // 97: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	77,  // 98: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	83,  // 99: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	37,  // 100: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	8,   // 101: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	37,  // 102: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	36,  // 103: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	36,  // 104: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	13,  // 105: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	37,  // 106: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	36,  // 107: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	20,  // 108: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	22,  // 109: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	40,  // 110: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	36,  // 111: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	26,  // 112: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	36,  // 113: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	29,  // 114: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	47,  // 115: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	32,  // 116: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	34,  // 117: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	52,  // 118: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	47,  // 119: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	64,  // 120: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	65,  // 121: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	67,  // 122: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	69,  // 123: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	71,  // 124: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	32,  // 125: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	34,  // 126: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	74,  // 127: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	76,  // 128: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	78,  // 129: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	84,  // 130: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	100, // [100:131] is the sub-list for method output_type
+	69,  // [69:100] is the sub-list for method input_type
+	69,  // [69:69] is the sub-list for extension type_name
+	69,  // [69:69] is the sub-list for extension extendee
+	0,   // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }

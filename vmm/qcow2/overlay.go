@@ -13,7 +13,7 @@ import (
 // the backing file.
 type Overlay struct {
 	Size          int64    // size of the disk, bytes; a multiple of 512
-	Backing       string   // path of the backing file
+	Backing       string   // path of the backing file; empty: the other clusters are zeros
 	BackingFormat string   // its format: raw or qcow2
 	Held          Clusters // clusters that the file holds; nil: none
 	NonZero       Clusters // clusters of the disk with bytes other than zeros; nil: none
@@ -49,9 +49,11 @@ func (o Overlay) Layout() (*Layout, error) {
 	switch {
 	case o.Size < 0 || o.Size > maxDisk || o.Size%512 != 0:
 		return nil, fmt.Errorf("overlay for a disk of %d bytes: want a multiple of 512, at most %d", o.Size, int64(maxDisk))
-	case o.Backing == "" || len(o.Backing) > maxBacking:
-		return nil, fmt.Errorf("overlay: the path of its backing file has %d bytes, want 1 to %d", len(o.Backing), maxBacking)
-	case o.BackingFormat != "raw" && o.BackingFormat != "qcow2":
+	case len(o.Backing) > maxBacking:
+		return nil, fmt.Errorf("overlay: the path of its backing file has %d bytes, want at most %d", len(o.Backing), maxBacking)
+	case o.Backing == "" && o.BackingFormat != "":
+		return nil, fmt.Errorf("overlay: its backing file has format %.20q, but no path", o.BackingFormat)
+	case o.Backing != "" && o.BackingFormat != "raw" && o.BackingFormat != "qcow2":
 		return nil, fmt.Errorf("overlay: its backing file has format %.20q, want raw or qcow2", o.BackingFormat)
 	}
 	for _, c := range []Clusters{o.Held, o.NonZero} {

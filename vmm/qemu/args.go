@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-
-	"fermata/vmm/qemu/disk"
 )
 
 // ramID is the name of the one RAM block.
@@ -92,8 +90,8 @@ func (c Config) devices() []string {
 	}
 	out := []string{"isa-serial,id=serial0,chardev=console"}
 	for i, d := range c.Disks {
-		out = append(out, fmt.Sprintf("virtio-blk-pci,id=%s,drive=%s,bus=%s,addr=0x%x,bootindex=%d%s",
-			disk.DeviceID(d.Name), blockNode(i), bus, firstDiskSlot+i, i+1, d.errorPolicy()))
+		slot := fmt.Sprintf("bus=%s,addr=0x%x", bus, firstDiskSlot+i)
+		out = append(out, d.Drive.Devices(d.Name, blockNode(i), slot, fmt.Sprintf("bootindex=%d%s", i+1, d.errorPolicy()))...)
 	}
 	for i, n := range c.NICs {
 		// The empty romfile keeps QEMU from loading a network boot program into the card.

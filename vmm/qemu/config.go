@@ -26,6 +26,7 @@ import (
 	"path/filepath"
 
 	"fermata/vmm/qcow2"
+	"fermata/vmm/qemu/disk"
 	"fermata/vmm/qemu/probe"
 )
 
@@ -114,12 +115,15 @@ type Config struct {
 	Info *probe.Info `json:"-"`
 }
 
-// Disk is a virtio-blk disk. Its index in Config.Disks determines its slot on the bus.
+// Disk is a disk or a CD-ROM. Its index in Config.Disks determines its slot on the bus.
 type Disk struct {
 	Name     string     `json:"name"`
 	Path     string     `json:"path"`
 	Format   DiskFormat `json:"format"`
 	ReadOnly bool       `json:"read_only,omitempty"`
+	Drive    disk.Drive `json:"drive,omitempty"`
+	NoFlush  bool       `json:"no_flush,omitempty"` // flushes end in the host's page cache
+	Device   bool       `json:"device,omitempty"`   // Path is a block device
 
 	// Backing is the backing image of Path. QEMU uses it instead of the file that the
 	// header of Path names. If it is nil, that header must not name one.
@@ -145,6 +149,7 @@ type Image struct {
 	Path    string     `json:"path"`
 	Format  DiskFormat `json:"format"`
 	Backing *Image     `json:"backing,omitempty"`
+	Device  bool       `json:"device,omitempty"` // like Disk.Device
 
 	File   *os.File      `json:"-"` // like Disk.File, open for reading
 	Header *qcow2.Header `json:"-"` // like Disk.Header

@@ -26,7 +26,7 @@ type layer struct {
 
 // layers returns the image files of d, starting with its own.
 func (d Disk) layers() []layer {
-	out := []layer{{Image{d.Path, d.Format, d.Backing, d.File, d.Header}, d.ReadOnly, d.QuotaBytes}}
+	out := []layer{{Image{d.Path, d.Format, d.Backing, d.Device, d.File, d.Header}, d.ReadOnly, d.QuotaBytes}}
 	for b := d.Backing; b != nil; b = b.Backing {
 		out = append(out, layer{*b, true, 0})
 	}
@@ -51,6 +51,9 @@ func (c Config) diskArguments() []string {
 			fd++
 		}
 		node["node-name"] = blockNode(i)
+		if d.NoFlush {
+			node["cache"] = map[string]any{"no-flush": true} // the nodes below inherit it
+		}
 		args = append(args, "-blockdev", jsonArgument(node))
 	}
 	return args
@@ -63,6 +66,9 @@ func (l layer) blockdev(fd int, backing map[string]any) map[string]any {
 		"driver":    "file",
 		"filename":  fmt.Sprintf("/dev/fdset/%d", fd),
 		"read-only": l.readOnly,
+	}
+	if l.Device {
+		file["driver"] = "host_device"
 	}
 	if l.quota != 0 {
 		// A raw node with a size returns ENOSPC for writes beyond it

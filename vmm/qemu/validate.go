@@ -84,6 +84,7 @@ func (c Config) validateDisks(p *problems) {
 		p.unless(!seen[d.Name], "disk %d: name %q is taken", i, d.Name)
 		seen[d.Name] = true
 		p.unless(d.Format == Raw || d.Format == QCOW2, "disk %s: format %q: want raw or qcow2", d.Name, d.Format)
+		p.unless(d.Drive.Fits(d.ReadOnly), "disk %s: drive %q: want nothing, scsi-hd or, for a read-only disk, scsi-cd", d.Name, d.Drive)
 		p.unless(filepath.IsAbs(d.Path), "disk %s: path %q: want an absolute path", d.Name, d.Path)
 		p.unless(slices.Contains([]OnError{OnErrorDefault, OnErrorNoSpace, OnErrorStop, OnErrorReport}, d.WriteError), "disk %s: write error %q: want enospc, stop or report", d.Name, d.WriteError)
 		p.unless(slices.Contains([]OnError{OnErrorDefault, OnErrorStop, OnErrorReport}, d.ReadError), "disk %s: read error %q: want stop or report", d.Name, d.ReadError)

@@ -46,9 +46,6 @@ func (d *Disks) Errors(ctx context.Context) ([]vmm.DiskError, error) {
 	return all, nil
 }
 
-// DeviceID returns the device id that a disk has on QEMU's command line.
-func DeviceID(disk string) string { return "disk-" + disk }
-
 // nameOf returns the disk's name in the configuration, or else the monitor's name for it. The
 // monitor lists a virtio-blk disk by the path of its inner device, which is
 // /machine/peripheral/disk-NAME/virtio-backend.

@@ -21,7 +21,7 @@ const (
 	answerPollMost  = 50 * time.Millisecond
 )
 
-// queue is a virtio-blk queue that had requests in flight when we first looked at it.
+// queue is a queue of a virtio disk or SCSI controller that had requests in flight when we first looked at it.
 type queue struct {
 	path string // path of the device
 	n    int    // index of the queue in the device
@@ -29,8 +29,16 @@ type queue struct {
 }
 
 func (q queue) device() string {
-	return strings.TrimPrefix(path.Base(path.Dir(q.path)), "disk-")
+	id := path.Base(path.Dir(q.path))
+	if disk, ok := strings.CutPrefix(id, controllerPrefix); ok {
+		return disk
+	}
+	return strings.TrimPrefix(id, drivePrefix)
 }
+
+// firstQueue is the index of the first queue for requests, by kind of device. A SCSI controller
+// begins with queues for control and events (section 5.6.2 of the virtio specification).
+var firstQueue = map[string]int{"virtio-blk": 0, "virtio-scsi": 2}
 
 // awaitAnswers waits until every queue of a virtio disk has completed a request, or has
 // none in flight. Otherwise QEMU's main loop would block on them when it stops the guest.
@@ -81,10 +89,11 @@ func (d *Disks) busyQueues(ctx context.Context) (busy []queue, err error) {
 		return nil, err
 	}
 	for _, device := range devices {
-		if device.Name != "virtio-blk" {
+		first, isDisk := firstQueue[device.Name]
+		if !isDisk {
 			continue
 		}
-		for n := 0; ; n++ {
+		for n := first; ; n++ {
 			requests, used, err := d.queueStatus(ctx, device.Path, n)
 			if errors.As(err, &refused) { // the device has no more queues
 				break

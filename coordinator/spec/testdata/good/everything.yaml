@@ -45,6 +45,9 @@ guests:
     cmdline: ""
     disks:
       - {name: root, path: disk.img, format: raw, werror: stop, rerror: report, quota: 20GiB}
+      - {name: stored, image: debian, size: 40GiB, bus: virtio-blk}
+      - {name: empty, size: 1TiB, bus: virtio-scsi, no_flush: true}
+      - {name: installer, path: /images/debian.iso, format: raw, cdrom: true}
     nics: []
 placement:
   policy: pack
