@@ -29,6 +29,8 @@ var (
 	ErrUnsavable = errors.New("guest cannot be saved")
 	// ErrDisk: a disk does not answer, or its writes fail; the error names it.
 	ErrDisk = errors.New("disk failure")
+	// ErrDiskBusy: somebody else's job works on a disk; the error names it.
+	ErrDiskBusy = errors.New("disk is busy")
 	// ErrCorrupt: the bytes are not a device state that SaveDevices returned. A
 	// retry cannot succeed.
 	ErrCorrupt = errors.New("device state is corrupt")

@@ -27,6 +27,7 @@ type DiskSnapshotter interface {
 	// the snapshot is given up.
 	//
 	// Errors wrap ErrUnsupported, with the reason, if snapshots of this disk are not possible.
+	// They wrap ErrDiskBusy or ErrUnsavable if a copy of its file would be wrong, too.
 	SnapshotDisk(ctx context.Context, disk string, scratch *os.File, limit int64) (DiskSnapshot, error)
 }
 
@@ -69,11 +70,18 @@ type DiskExtents struct {
 
 	// Own are the parts that the disk's topmost image holds, zeros among them. The other parts
 	// are those of its base image. It may contain a little more, with the base image's content.
+	// It consists of clusters of 64 KiB. Without a base image, it is the whole disk.
 	Own extent.Set
+
+	// Zero are parts that are known to hold only zeros, for example because the guest has
+	// discarded them. They need not be read.
+	Zero extent.Set
 
 	// Changed are the parts that may have been written since the last snapshot that was kept,
 	// and all parts of Own that were not part of it then. It only has a meaning if Known is set;
 	// otherwise every part may have been written.
 	Changed extent.Set
 	Known   bool
+	// Lost says why the changes are not known although a snapshot was kept; otherwise it is empty.
+	Lost string
 }

@@ -152,7 +152,9 @@ func (s diskSource) ReadAt(p []byte, off int64) (int, error) {
 func (s diskSource) Size() int64 { return s.extents.Size }
 
 // Data implements repository.Source.
-func (s diskSource) Data() extent.Set { return storage.DiskParts(s.extents.Own, s.extents.Size) }
+func (s diskSource) Data() extent.Set {
+	return storage.DiskParts(s.extents.Own, s.extents.Size).Subtract(s.extents.Zero)
+}
 
 // Changed implements repository.Tracked.
 func (s diskSource) Changed() extent.Set {

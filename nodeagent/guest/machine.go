@@ -85,6 +85,8 @@ func MachineFault(err error) error {
 		return fault.Wrap(fault.NoSpace, err, "")
 	case errors.Is(err, vmm.ErrUnsupported), errors.Is(err, vmm.ErrUnfitMemory), errors.Is(err, vmm.ErrForeign), errors.Is(err, vmm.ErrUnsavable):
 		return fault.Wrap(fault.Invalid, err, "")
+	case errors.Is(err, vmm.ErrDiskBusy):
+		return fault.Wrap(fault.Busy, err, "")
 	case errors.Is(err, vmm.ErrDisk):
 		return fault.Wrap(fault.Unavailable, err, "")
 	case errors.Is(err, vmm.ErrCorrupt), errors.Is(err, vmm.ErrStateSize):

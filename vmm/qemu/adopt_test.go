@@ -383,7 +383,7 @@ func TestAdopt_SnapshotsOfDisks(t *testing.T) {
 
 	do("blockdev-add", map[string]any{"driver": "null-co", "node-name": "copy", "size": 1 << 20, "read-zeroes": true})
 	do("blockdev-backup", map[string]any{"job-id": "backup", "device": "a", "target": "copy", "sync": "none"})
-	if _, err := m.SnapshotDisk(t.Context(), "scsidisk", scratch(), 8<<20); !errors.Is(err, vmm.ErrUnsupported) || !strings.Contains(err.Error(), "backup") {
-		t.Errorf("snapshot during the owner's backup: %v, want ErrUnsupported and the job's name", err)
+	if _, err := m.SnapshotDisk(t.Context(), "scsidisk", scratch(), 8<<20); !errors.Is(err, vmm.ErrDiskBusy) || !strings.Contains(err.Error(), "backup") {
+		t.Errorf("snapshot during the owner's backup: %v, want ErrDiskBusy and the job's name", err)
 	}
 }

@@ -62,10 +62,12 @@ func (d *fakeDisk) write(p []byte, off int64) error {
 		d.snapshot.keepOld(where)
 	}
 	copy(d.content[off:], p)
-	d.own.Add(where)
-	d.changed.Add(where)
+	changed := extent.Of(where.RoundOut(clusterBytes)).Subtract(d.own)
+	changed.Add(where)
+	d.own.Add(where.RoundOut(clusterBytes))
+	d.changed = d.changed.Union(changed)
 	if d.last != nil {
-		d.last.written.Add(where)
+		d.last.written = d.last.written.Union(changed)
 	}
 	return nil
 }

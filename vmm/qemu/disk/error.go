@@ -17,9 +17,10 @@ type blockInfo struct {
 	IOStatus string `json:"io-status"` // ok, failed or nospace; empty if errors do not stop the guest
 
 	Inserted struct {
-		Node     string `json:"node-name"`
-		ReadOnly bool   `json:"ro"`
-		Bases    int    `json:"backing_file_depth"`
+		Node     string   `json:"node-name"`
+		ReadOnly bool     `json:"ro"`
+		Bases    int      `json:"backing_file_depth"`
+		Bitmaps  []bitmap `json:"dirty-bitmaps"`
 		Image    struct {
 			Size int64 `json:"virtual-size"`
 		} `json:"image"`

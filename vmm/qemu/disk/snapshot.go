@@ -36,12 +36,8 @@ const (
 type record struct {
 	newest *Snapshot // nil: none, or it was not completed
 	kept   baseline  // the newest snapshot that was kept, at most up to newest
-}
-
-// baseline is a snapshot since which changes are reported. It is empty if there is none.
-type baseline struct {
-	id  string
-	own extent.Set // DiskExtents.Own of the snapshot
+	// disturbed says why no snapshot up to newest can be a baseline; empty if they can.
+	disturbed string
 }
 
 // Snapshot implements vmm.DiskSnapshot, except for a check in Fix, with a copy-before-write filter.
@@ -58,12 +54,13 @@ type Snapshot struct {
 	device string // path of the guest's device
 	node   string // the disk
 	based  bool   // whether the disk has a base image
+	size   int64  // of the disk
 	since  baseline
 
-	tried bool // the device may use the filter
-	fixed bool // it does, since an instant at which the guest was stopped
-	kept  atomic.Bool
-	own   extent.Set // DiskExtents.Own; guarded by Disks.changing
+	tried  bool // the device may use the filter
+	fixed  bool // it does, since an instant at which the guest was stopped
+	kept   atomic.Bool
+	opened baseline // what the next snapshot needs if this one is kept; guarded by Disks.changing
 
 	clients []*nbd.Client    // connections to the view
 	idle    chan *nbd.Client // those that no read uses
@@ -85,9 +82,12 @@ func (d *Disks) Snapshot(ctx context.Context, disk string, scratch *os.File, lim
 		d.records[disk] = r
 	}
 	if r.newest != nil && r.newest.kept.Load() {
-		r.kept = baseline{r.newest.id, r.newest.own}
+		r.kept = r.newest.opened
 	}
-	r.newest = nil
+	if r.disturbed != "" {
+		r.kept = baseline{lost: r.disturbed}
+	}
+	r.newest, r.disturbed = nil, ""
 	if err := d.tidy(ctx); err != nil {
 		return nil, fmt.Errorf("remove earlier snapshots: %w", err)
 	}
@@ -150,7 +150,7 @@ func (s *Snapshot) nodes(scratch string, limit int64) []*qmp.Call {
 	noFlush := map[string]any{"no-flush": true} // nobody reads the scratch file after a crash of the host
 	return []*qmp.Call{
 		// The bitmap is first: it also marks the disk to which the filter belongs.
-		{Name: "block-dirty-bitmap-add", Arguments: map[string]any{"node": s.node, "name": s.id + written}},
+		{Name: "block-dirty-bitmap-add", Arguments: map[string]any{"node": s.node, "name": s.id + written, "granularity": granularity(s.size)}},
 		{Name: "blockdev-add", Arguments: map[string]any{
 			"driver": "qcow2", "node-name": s.id + scratchFile, "cache": noFlush, "file": map[string]any{
 				"driver": "raw", "size": limit, "cache": noFlush, "file": map[string]any{
@@ -178,14 +178,9 @@ func unsupported(err error) error {
 
 // find finds the disk and its device, and returns the size of the disk.
 func (s *Snapshot) find(ctx context.Context, disk string) (size int64, err error) {
-	var jobs []struct{ Device, Type string }
-	var blocks []blockInfo
-	err = s.disks.Monitor.Batch(ctx, &qmp.Call{Name: "query-block-jobs", Result: &jobs}, &qmp.Call{Name: "query-block", Result: &blocks})
+	blocks, err := s.disks.undisturbed(ctx)
 	if err != nil {
 		return 0, err
-	}
-	if len(jobs) > 0 {
-		return 0, fmt.Errorf("%w: QEMU runs a %s job, %s; wait for its end", vmm.ErrUnsupported, jobs[0].Type, jobs[0].Device)
 	}
 	for _, b := range blocks {
 		if b.QDev == "" || s.disks.nameOf(b) != disk {
@@ -195,7 +190,9 @@ func (s *Snapshot) find(ctx context.Context, disk string) (size int64, err error
 			return 0, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
 		}
 		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0
-		return b.Inserted.Image.Size, nil
+		s.size, s.since = b.Inserted.Image.Size, s.since.verify(b)
+		s.disks.records[disk].kept = s.since // a loss is final, even if this snapshot is not kept
+		return s.size, nil
 	}
 	return 0, fmt.Errorf("%w: the machine has no such disk", vmm.ErrUnsupported)
 }
@@ -260,20 +257,19 @@ func (s *Snapshot) Open(ctx context.Context) (e vmm.DiskExtents, err error) {
 		s.idle <- c
 		e.Size = c.Size()
 	}
-	whole := extent.Extent{Len: e.Size}
 	own, changed, err := s.extents(ctx)
 	if err != nil {
 		return e, err
 	}
+	zero, err := s.zeros(ctx)
+	if err != nil {
+		return e, s.explain(ctx, err)
+	}
 	if !s.based {
-		own = extent.Of(whole)
+		own = extent.Of(extent.Extent{Len: e.Size})
 	}
-	e.Own, e.Known = own.RoundOut(pageBytes).Within(whole), s.since.id != ""
-	if e.Known {
-		// The guest may have written to new parts of the image after changed was read.
-		e.Changed = changed.RoundOut(pageBytes).Within(whole).Union(e.Own.Subtract(s.since.own))
-	}
-	s.own = e.Own
+	e = s.since.compare(e.Size, own, zero, changed)
+	s.opened = baseline{id: s.id, size: e.Size, own: e.Own, data: e.Own.Subtract(e.Zero)}
 	return e, nil
 }
 
@@ -289,7 +285,7 @@ func (s *Snapshot) extents(ctx context.Context) (own, changed extent.Set, err er
 	if s.since.id != "" {
 		// An export needs a bitmap that does not change.
 		calls = append(calls,
-			&qmp.Call{Name: "block-dirty-bitmap-add", Arguments: map[string]any{"node": s.node, "name": s.id + changes, "disabled": true}},
+			&qmp.Call{Name: "block-dirty-bitmap-add", Arguments: map[string]any{"node": s.node, "name": s.id + changes, "disabled": true, "granularity": granularity(s.size)}},
 			&qmp.Call{Name: "block-dirty-bitmap-merge", Arguments: map[string]any{"node": s.node, "target": s.id + changes, "bitmaps": []string{s.since.id + written}}},
 		)
 		export["bitmaps"] = []string{s.id + changes}
@@ -297,15 +293,37 @@ func (s *Snapshot) extents(ctx context.Context) (own, changed extent.Set, err er
 	if err := mon.Batch(ctx, append(calls, &qmp.Call{Name: "block-export-add", Arguments: export})...); err != nil {
 		return own, changed, err
 	}
-	own, err = s.where(ctx, "qemu:allocation-depth", func(depth uint32) bool { return depth == 1 })
+	own, err = s.where(ctx, layers, "qemu:allocation-depth", func(depth uint32) bool { return depth == 1 })
 	if err == nil && s.since.id != "" {
-		changed, err = s.where(ctx, "qemu:dirty-bitmap:"+s.id+changes, func(flags uint32) bool { return flags&1 != 0 })
+		changed, err = s.where(ctx, layers, "qemu:dirty-bitmap:"+s.id+changes, func(flags uint32) bool { return flags&1 != 0 })
 	}
 	return own, changed, err
 }
 
-func (s *Snapshot) where(ctx context.Context, metadata string, is func(uint32) bool) (extent.Set, error) {
-	c, err := s.disks.dial(ctx, s.id+layers, metadata)
+// zeros returns parts that held only zeros at the instant.
+//
+// The disk cannot say that, because the guest may have discarded data since. The view can, but it
+// only looks at the topmost image and the scratch file (cbw_co_snapshot_block_status in
+// block/copy-before-write.c). It reports the parts of lower images as holes. The guest has not touched
+// such a part since the instant, or the scratch file would hold it. So what the disk has said about the
+// part earlier is true for the instant, too.
+func (s *Snapshot) zeros(ctx context.Context) (extent.Set, error) {
+	const allocation, hole, zero = "base:allocation", 1, 2 // see the specification of NBD
+	isZero := func(flags uint32) bool { return flags&zero != 0 }
+	top, err := s.where(ctx, view, allocation, isZero)
+	if err != nil || s.based { // nobody reads the parts of a base image
+		return top, err
+	}
+	lower, err := s.where(ctx, layers, allocation, isZero)
+	if err != nil {
+		return top, err
+	}
+	held, err := s.where(ctx, view, allocation, func(flags uint32) bool { return flags&hole == 0 })
+	return top.Union(lower.Subtract(held)), err
+}
+
+func (s *Snapshot) where(ctx context.Context, part, metadata string, is func(uint32) bool) (extent.Set, error) {
+	c, err := s.disks.dial(ctx, s.id+part, metadata)
 	if err != nil {
 		return extent.Set{}, err
 	}

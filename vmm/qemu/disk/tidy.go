@@ -47,10 +47,8 @@ func parse(name string) (id, part string, ok bool) {
 
 // node is a node in QEMU's block layer.
 type node struct {
-	Name    string `json:"node-name"`
-	Bitmaps []struct {
-		Name string `json:"name"`
-	} `json:"dirty-bitmaps"`
+	Name    string   `json:"node-name"`
+	Bitmaps []bitmap `json:"dirty-bitmaps"`
 }
 
 // Tidy removes the snapshots that another process has left in QEMU.
@@ -168,7 +166,8 @@ func unfilter(b blockInfo, nodes []node) (*qmp.Call, error) {
 	return nil, fmt.Errorf("the disk below %s is unknown", b.Inserted.Node)
 }
 
-// flushScratches returns once the scratch files of all snapshots answer.
+// flushScratches returns once the scratch files of all snapshots answer. It refuses disks that
+// somebody else is changing.
 func (d *Disks) flushScratches(ctx context.Context) error {
 	if d.none() {
 		return nil
@@ -177,8 +176,8 @@ func (d *Disks) flushScratches(ctx context.Context) error {
 		return err
 	}
 	defer d.changing.Release(1)
-	var blocks []blockInfo
-	if err := d.Monitor.Execute(ctx, "query-block", nil, &blocks); err != nil {
+	blocks, err := d.undisturbed(ctx)
+	if err != nil {
 		return err
 	}
 	for _, b := range blocks {
