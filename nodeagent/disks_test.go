@@ -58,7 +58,7 @@ func TestRounds_ReadDisksWhileGuestsRun(t *testing.T) {
 	b := newRig(t, 1)
 	b.writeDisk(0, 1, 0, 6*mib)
 	want := bytes.Repeat([]byte{1}, 6*mib)
-	for _, round := range []struct{ epoch, read uint64 }{{2, 6 * mib}, {3, 2 * mib}} {
+	for _, round := range []struct{ epoch, read uint64 }{{2, 6 * mib}, {3, mib}} {
 		if err := b.cut(round.epoch, stepBudget); err != nil {
 			t.Fatal(err)
 		}

@@ -9,30 +9,34 @@ import (
 	"fermata/imageio/object"
 )
 
-// readLeaf reads leaf i. It stores the leaf, or only checks it if it was taken from Base.
-func (p *put) readLeaf(wk *worker, i int) error {
+// readLeaf reads leaf i. It stores the leaf, or only checks it if it was taken from Base. old is
+// the result of oldPages.
+func (p *put) readLeaf(wk *worker, i int, old []object.ID) error {
 	if err := p.w.firstErr(); err != nil {
 		return err
 	}
 	if p.kept(p.part(i)) {
 		return p.auditLeaf(wk, i)
 	}
-	return p.putLeaf(wk, i)
+	return p.putLeaf(wk, i, old)
 }
 
 // putLeaf stores leaf i and its pages.
-func (p *put) putLeaf(wk *worker, i int) error {
+func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	wk.holders.reset()
 	part := p.part(i)
-	if err := p.load(wk, part); err != nil {
+	if err := p.load(wk, part, old); err != nil {
 		return err
 	}
-	if p.sameAsBase(wk, i) {
+	if old == nil && p.sameAsBase(wk, i) {
 		return nil
 	}
 	wk.printing = p.opt.Fingerprint
 	stats, print, err := p.pages(wk, part, p.w.putPages)
 	wk.printing = false
+	if err == nil && p.opt.Audit {
+		err = p.auditPages(wk, part, old)
+	}
 	if err != nil {
 		return err
 	}
@@ -94,7 +98,7 @@ func foldPrint(seed maphash.Seed, print uint64, page int, hash uint64) uint64 {
 // auditLeaf checks that leaf i equals the one that was taken from Base. It stores nothing.
 func (p *put) auditLeaf(wk *worker, i int) error {
 	part := p.part(i)
-	if err := p.load(wk, part); err != nil {
+	if err := p.load(wk, part, nil); err != nil {
 		return err
 	}
 	stats, _, err := p.pages(wk, part, sumPages)
@@ -123,10 +127,11 @@ type chunk struct {
 	bytes []byte
 }
 
-// load reads the parts of a leaf that may hold data, each of them once.
-func (p *put) load(wk *worker, part extent.Extent) error {
+// load reads the parts of a leaf that may hold data, each of them once, unless it can reuse their
+// old pages.
+func (p *put) load(wk *worker, part extent.Extent, old []object.ID) error {
 	wk.chunks = wk.chunks[:0]
-	for e := range p.data.Within(part).RoundOut(object.PageBytes).All() {
+	for e := range p.reuse(wk, part, old).RoundOut(object.PageBytes).All() {
 		e = e.Intersect(part) // rounding may have passed the end of the image
 		b, err := p.bytes(wk, part, e)
 		if err != nil {
@@ -142,7 +147,7 @@ func (p *put) load(wk *worker, part extent.Extent) error {
 // the leaf's fingerprint if wk.printing is set.
 func (p *put) pages(wk *worker, part extent.Extent, name nameFunc) (stats ImageStats, print uint64, err error) {
 	children := wk.children[:object.PageCount(part.Len)]
-	clear(children)
+	stats.NonZeroBytes = wk.reused
 	for _, c := range wk.chunks {
 		stats.ChangedBytes += int64(len(c.bytes))
 		if print, err = p.namePages(wk, c, children[c.page:], name, &stats, print); err != nil {

@@ -32,6 +32,7 @@ func (p *put) plan() (*leafQueue, error) {
 			read = p.opt.Audit
 		} else if p.data.Overlaps(part) {
 			p.reserve(i)
+			p.planPatch(i)
 			read = true
 		}
 		if read {

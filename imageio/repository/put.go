@@ -23,6 +23,10 @@ type PutOptions struct {
 	// ErrBaseGone; so call Refresh first, as for NewWriter. If such a pack disappears later,
 	// Finish fails with ErrPackMissing, and the next round must do without this Base.
 	Base *Image
+	// Patch also takes the unchanged pages of a changed leaf from Base, so that only changed pages
+	// are read. It costs reading that leaf from the repository, which pays if the source is a disk.
+	// It has no effect with Fingerprint.
+	Patch bool
 	// Fingerprint computes a fingerprint of each leaf: a fast hash, not cryptographic, with a
 	// secret of this process. If a leaf must be read and its fingerprint equals that in Base,
 	// PutImage takes the leaf from Base without hashing its pages. It mistakes a changed leaf
@@ -137,6 +141,7 @@ type put struct {
 	// inherited holds the ordinals of the packs of leaves that were taken from Base. Only the
 	// goroutine that called PutImage uses it.
 	inherited map[uint32]struct{}
+	patches   patches
 
 	mu    sync.Mutex
 	stats ImageStats // guarded by mu
@@ -156,12 +161,13 @@ func (p *put) putLeaves(ctx context.Context) error {
 			return orFirst(g.Wait(), err)
 		}
 		i := todo.take(p.urgentLeaf()) // ask only now, because waiting for a worker takes time
+		old := p.oldPages(ctx, i)
 		g.Go(func() error {
 			defer func() { p.w.workers <- wk }()
 			if p.opt.Background != nil {
-				return p.opt.Background(func() error { return p.readLeaf(wk, i) })
+				return p.opt.Background(func() error { return p.readLeaf(wk, i, old) })
 			}
-			return p.readLeaf(wk, i)
+			return p.readLeaf(wk, i, old)
 		})
 	}
 	return g.Wait()

@@ -23,6 +23,7 @@ type worker struct {
 	staged     [][]byte            // pages of the current batch, padded to full length
 	used       map[uint32]struct{} // ordinals of finalised packs that hold objects of this round
 	lastUsed   uint32              // ordinal added last, which is nearly always the next one, too
+	reused     int64               // bytes of the current leaf's pages that were taken from Base
 	holders    holders             // of the current leaf
 }
 

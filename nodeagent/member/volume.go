@@ -316,7 +316,7 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 func (s *session) store(ctx context.Context, v *volume, o capture.Object, opt repository.PutOptions) error {
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
-		opt.Base, opt.Audit = base, s.options.Audit
+		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData
 	}
 	image, err := s.writer.PutImage(ctx, o.Source, opt)
 	if err != nil && ctx.Err() != nil {

@@ -1,0 +1,120 @@
+package repository_test
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"testing"
+
+	"fermata/imageio/extent"
+	"fermata/imageio/object"
+	"fermata/imageio/prune"
+	. "fermata/imageio/repository"
+)
+
+// patch stores and commits the next generation with PutOptions.Patch.
+func (g *guestMemory) patch(t *testing.T, r *Repository, epoch uint64, audit bool) (ImageStats, error) {
+	t.Helper()
+	size := int64(len(g.b))
+	src := tracked{known: known{bytes.NewReader(g.b), size, extent.Of(extent.Extent{Len: size})}, changed: g.written}
+	m, images, err := round(t.Context(), r, epoch, func(w *Writer) (*Image, error) {
+		return w.PutImage(t.Context(), src, PutOptions{Base: g.base, Patch: true, Audit: audit})
+	})
+	if err != nil {
+		return ImageStats{}, err
+	}
+	if got, want := images[0].Ref, refByHand(g.b); got != want {
+		t.Fatalf("generation %d is %s, want %s", epoch, got, want)
+	}
+	g.stored(images[0])
+	return images[0].Stats, r.Commit(t.Context(), m)
+}
+
+// TestPatch_ReadsChangedPagesOnly also deletes each base, so a generation must name the packs of the
+// pages that it has not read.
+func TestPatch_ReadsChangedPagesOnly(t *testing.T) {
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	g := firstGeneration(t, r)
+	rng := rand.New(rand.NewPCG(1, 1))
+	for epoch := uint64(2); epoch < 6; epoch++ {
+		g.writeSome(rng, 20)
+		g.write(rng, len(g.b)-1-int(epoch%2)*object.PageBytes, 1, 1) // in or next to the incomplete page
+		want := g.written.RoundOut(object.PageBytes).Within(extent.Extent{Len: int64(len(g.b))}).Bytes()
+		if stats, err := g.patch(t, r, epoch, false); err != nil || stats.ChangedBytes != want {
+			t.Fatalf("generation %d has read %d bytes: %v, want %d", epoch, stats.ChangedBytes, err, want)
+		}
+		if _, err := prune.Delete(t.Context(), r, "web", epoch-1); err != nil {
+			t.Fatal(err)
+		}
+		wantRestore(t, r, epoch, map[string][]byte{"a": g.b})
+	}
+}
+
+func TestPatch_ReadsWhatTheRepositoryHasLost(t *testing.T) {
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	g := &guestMemory{b: image(1, object.LeafBytes)}
+	g.generation(t, r, 1)
+	if _, err := prune.Delete(t.Context(), r, "web", 1); err != nil {
+		t.Fatal(err)
+	}
+	g.write(rand.New(rand.NewPCG(1, 1)), 0, 100, 1)
+	if _, err := g.patch(t, r, 2, false); err != nil {
+		t.Fatal(err)
+	}
+	wantRestore(t, r, 2, map[string][]byte{"a": g.b})
+}
+
+func TestPatch_AuditFindsAMissedPageNextToAChangedOne(t *testing.T) {
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	g := firstGeneration(t, r)
+	rng := rand.New(rand.NewPCG(1, 1))
+	g.write(rng, 0, 100, 1)
+	if _, err := g.patch(t, r, 2, true); err != nil {
+		t.Fatal(err)
+	}
+	g.write(rng, 0, 100, 1)
+	g.b[object.PageBytes]++
+	if _, err := g.patch(t, r, 3, true); !errors.Is(err, ErrDiverged) {
+		t.Errorf("audit: %v, want ErrDiverged", err)
+	}
+}
+
+// stamps is an endless source in which each page begins with the number of its leaf. The first page
+// of each leaf also holds the value of the source.
+type stamps byte
+
+func (s stamps) ReadAt(p []byte, off int64) (int, error) {
+	clear(p)
+	for i := int64(0); i < int64(len(p)); i += object.PageBytes {
+		leaf := (off + i) / object.LeafBytes
+		p[i], p[i+1] = byte(leaf), byte(leaf>>8)
+		if (off+i)%object.LeafBytes == 0 {
+			p[i+2] = byte(s)
+		}
+	}
+	return len(p), nil
+}
+
+// TestPatch_ManyLeaves patches more leaves than are read from the repository at a time.
+func TestPatch_ManyLeaves(t *testing.T) {
+	const size = 300 * object.LeafBytes
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	var data, changed extent.Set
+	for off := int64(0); off < size; off += object.LeafBytes {
+		data.Add(extent.Extent{Off: off, Len: 2 * object.PageBytes})
+		changed.Add(extent.Extent{Off: off, Len: object.PageBytes})
+	}
+	put := func(epoch uint64, content stamps, base *Image) *Image {
+		_, images, err := round(t.Context(), r, epoch, func(w *Writer) (*Image, error) {
+			return w.PutImage(t.Context(), tracked{known: known{content, size, data}, changed: changed}, PutOptions{Base: base, Patch: true})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return images[0]
+	}
+	got, want := put(2, 2, put(1, 1, nil)), put(3, 2, nil)
+	if got.Ref != want.Ref || got.Stats.NonZeroBytes != want.Stats.NonZeroBytes || got.Stats.ChangedBytes != changed.Bytes() {
+		t.Errorf("patched: %s, %+v; read whole: %s, %+v; want the same image from half the reads", got.Ref, got.Stats, want.Ref, want.Stats)
+	}
+}
