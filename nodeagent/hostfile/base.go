@@ -62,7 +62,7 @@ func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*ap
 		}
 		if err == nil {
 			var of []*api.BaseFile
-			of, err = m.identifyChain(ctx, d.Name, chain)
+			of, err = m.identifyChain(ctx, d.Name, chain, ofDisk(d.Name, then))
 			files = append(files, of...)
 		}
 		m.files.CloseChain(chain)
@@ -73,9 +73,16 @@ func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*ap
 	return files, nil
 }
 
-func (m *Images) identifyChain(ctx context.Context, disk string, chain *qemu.Image) ([]*api.BaseFile, error) {
+// identifyChain identifies the base images of one disk. known are those of a running guest, or nil.
+// It takes block devices from known, because it would otherwise read them whole for each checkpoint.
+// If one has changed, the restart notices it.
+func (m *Images) identifyChain(ctx context.Context, disk string, chain *qemu.Image, known []*api.BaseFile) ([]*api.BaseFile, error) {
 	var files []*api.BaseFile
 	for b := chain; b != nil; b = b.Backing {
+		if b.Device && len(files) < len(known) {
+			files = append(files, known[len(files)])
+			continue
+		}
 		d, err := m.digests.of(ctx, b.File)
 		if err != nil {
 			return nil, fmt.Errorf("identify base image: %w", err)
@@ -129,7 +136,7 @@ func (m *Images) Check(ctx context.Context, image *api.GuestImage, disk string, 
 	if err := m.sameSizes(ctx, then, chain, checkpoint); err != nil {
 		return err
 	}
-	now, err := m.identifyChain(ctx, disk, chain)
+	now, err := m.identifyChain(ctx, disk, chain, nil)
 	if err != nil {
 		return err
 	}
@@ -193,7 +200,11 @@ func sameBases(then, now []*api.BaseFile, since string) error {
 
 // baseText describes a base image for an error.
 func baseText(f *api.BaseFile) string {
-	return fmt.Sprintf("%d bytes, SHA-256 %x, modified %s", f.GetSizeBytes(), f.GetSha256(), time.Unix(0, f.GetModifiedUnixNs()).UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("%d bytes, SHA-256 %x", f.GetSizeBytes(), f.GetSha256())
+	if f.GetModifiedUnixNs() == 0 { // a block device
+		return text
+	}
+	return text + ", modified " + time.Unix(0, f.GetModifiedUnixNs()).UTC().Format(time.RFC3339)
 }
 
 func encodeBases(files []*api.BaseFile) []journal.Base {

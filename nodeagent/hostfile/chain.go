@@ -34,6 +34,11 @@ func (f *Files) OpenChain(ctx context.Context, path string, format qemu.DiskForm
 		}
 		image := &qemu.Image{Path: path, Format: format, File: file}
 		*next, next = image, &image.Backing
+		st, err := f.stat(ctx, file)
+		if err != nil {
+			return top, err
+		}
+		image.Device = isDevice(st)
 		if format != qemu.QCOW2 {
 			return top, nil
 		}

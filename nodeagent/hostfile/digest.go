@@ -61,7 +61,8 @@ func (d *digests) of(ctx context.Context, f *os.File) (journal.Digest, error) {
 	if err != nil {
 		return is, err
 	}
-	if begun.Sub(time.Unix(0, max(is.ModifiedNS, is.ChangedNS))) < d.settled {
+	// Without times, as on a block device, nothing would reveal a change.
+	if is.ChangedNS == 0 || begun.Sub(time.Unix(0, max(is.ModifiedNS, is.ChangedNS))) < d.settled {
 		return is, nil
 	}
 	return is, d.journal.PutDigest(is)

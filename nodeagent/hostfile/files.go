@@ -64,7 +64,7 @@ func (f *Files) CheckSocket(ctx context.Context, path string) error {
 
 // Size opens a regular file and returns its size in bytes.
 func (f *Files) Size(ctx context.Context, path string) (int64, error) {
-	file, err := f.open(ctx, path)
+	file, err := f.openRegular(ctx, path)
 	if err != nil {
 		return 0, err
 	}
@@ -75,7 +75,7 @@ func (f *Files) Size(ctx context.Context, path string) (int64, error) {
 
 // Copy writes the content of a regular file to dst.
 func (f *Files) Copy(ctx context.Context, dst io.Writer, path string) error {
-	file, err := f.open(ctx, path)
+	file, err := f.openRegular(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -90,6 +90,20 @@ func (f *Files) open(ctx context.Context, path string) (*os.File, error) {
 	return call(ctx, f, "open", path, func() (*os.File, error) { return f.rules.open(path) }, f.close)
 }
 
+// openRegular is open without block devices.
+func (f *Files) openRegular(ctx context.Context, path string) (*os.File, error) {
+	file, err := f.open(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	_, err = call(ctx, f, "stat", path, func() (any, error) { return nil, wantType(file, path, "a regular file", unix.S_IFREG) }, nil)
+	if err != nil {
+		f.close(file)
+		return nil, err
+	}
+	return file, nil
+}
+
 // close closes a file. The agent has not written through it, so an error cannot mean lost data.
 func (f *Files) close(file *os.File) {
 	ctx, cancel := context.WithTimeout(context.Background(), closeBudget)
@@ -97,12 +111,20 @@ func (f *Files) close(file *os.File) {
 	_, _ = call(ctx, f, "close", file.Name(), func() (any, error) { return nil, file.Close() }, nil)
 }
 
+func isDevice(st unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFBLK }
+
+// stat returns the metadata of a file. A block device gets its capacity as its size, and no times:
+// those of its node in /dev say nothing about its content.
 func (f *Files) stat(ctx context.Context, file *os.File) (unix.Stat_t, error) {
-	return call(ctx, f, "stat", file.Name(), func() (st unix.Stat_t, _ error) {
+	return call(ctx, f, "stat", file.Name(), func() (st unix.Stat_t, err error) {
 		if err := descriptor.With(file, func(fd int) error { return unix.Fstat(fd, &st) }); err != nil {
 			return st, fmt.Errorf("stat %s: %w", file.Name(), err)
 		}
-		return st, nil
+		if isDevice(st) {
+			st.Mtim, st.Ctim = unix.Timespec{}, unix.Timespec{}
+			st.Size, err = file.Seek(0, io.SeekEnd)
+		}
+		return st, err
 	}, nil)
 }
 

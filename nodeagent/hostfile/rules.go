@@ -24,17 +24,17 @@ type Rules struct {
 	Reserved []string // the agent's own directories, which are refused even below Allowed
 }
 
-// open opens a regular file for reading.
+// open opens a regular file or a block device for reading.
 func (r Rules) open(path string) (*os.File, error) {
 	place, err := r.find(path)
 	if err != nil {
 		return nil, err
 	}
 	defer place.Close()
-	if err := wantType(place, path, unix.S_IFREG, "a regular file"); err != nil {
+	if err := wantType(place, path, "a regular file or a block device", unix.S_IFREG, unix.S_IFBLK); err != nil {
 		return nil, err
 	}
-	// Open it through the descriptor, so that it is the file that was checked. Opening a regular
+	// Open it through the descriptor, so that it is the file that was checked. Opening such a
 	// file has no side effects. os.Open would add a file on FUSE to Go's poller, and Close would then
 	// wait for a read that hangs.
 	fd, err := openFD(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY)
@@ -54,7 +54,7 @@ func (r Rules) checkSocket(path string) error {
 		return err
 	}
 	defer place.Close()
-	return wantType(place, path, unix.S_IFSOCK, "a socket")
+	return wantType(place, path, "a socket", unix.S_IFSOCK)
 }
 
 // find returns a descriptor that only refers to the file (O_PATH), if the rules allow it. Opening
@@ -116,12 +116,12 @@ func under(path, dir string) bool {
 	return dir == "/" || path == dir || strings.HasPrefix(path, dir+"/")
 }
 
-func wantType(f *os.File, path string, want uint32, what string) error {
+func wantType(f *os.File, path, what string, want ...uint32) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return fmt.Errorf("stat %s: %w", path, err)
 	}
-	if st.Mode&unix.S_IFMT != want {
+	if !slices.Contains(want, st.Mode&unix.S_IFMT) {
 		return fault.New(fault.Invalid, "%s is not %s", path, what)
 	}
 	return nil
