@@ -94,7 +94,11 @@ func TestRounds_FullScratchFailsTheCheckpointOnly(t *testing.T) {
 		t.Error("the guest does not run")
 	}
 	b.finish(2, false)
-	if got := b.storedDisk(b.checkpoint(3), 0); !bytes.Equal(got[:2*mib], bytes.Repeat([]byte{1}, 2*mib)) {
+	next := b.checkpoint(3)
+	if why := next.Reports[0].DisksFullReason; why != "data: the previous checkpoint could not be stored" {
+		t.Errorf("the disk was read whole because of %q, want the failed checkpoint", why)
+	}
+	if got := b.storedDisk(next, 0); !bytes.Equal(got[:2*mib], bytes.Repeat([]byte{1}, 2*mib)) {
 		t.Error("the next checkpoint does not contain what the guest has written")
 	}
 }

@@ -132,6 +132,12 @@ func (m *fakeMachine) FlushDisks(ctx context.Context) error {
 	return nil
 }
 
+func (m *fakeMachine) EndFlushes(context.Context) error { return nil }
+
+func (m *fakeMachine) DiskSizes(context.Context) (map[string]int64, error) {
+	return map[string]int64{"data": rigDiskBytes}, nil
+}
+
 func (m *fakeMachine) Continue(ctx context.Context) error {
 	if m.onContinue != nil {
 		if err := m.onContinue(ctx); err != nil {

@@ -37,6 +37,7 @@ type restart struct {
 type source struct {
 	spec   *spec.Spec
 	target target
+	disks  map[string][]*api.DiskReport // by guest
 }
 
 // Restart restarts a cluster from a checkpoint. It needs only the repository: if the store
@@ -347,7 +348,7 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 		}
 		tg.parts[i].Packs = m.Packs
 	}
-	return &source{spec: s, target: tg}, nil
+	return &source{spec: s, target: tg, disks: record.Disks(m)}, nil
 }
 
 // checkClocks refuses to step the clocks of guests without a guest agent.
@@ -417,6 +418,7 @@ func assignments(src *source) []*api.Assignment {
 	for _, g := range src.spec.GuestSpecs() {
 		plan = append(plan, &api.Assignment{
 			Guest: g.GetName(), Node: src.target.where[g.GetName()], MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),
+			Disks: src.disks[g.GetName()],
 		})
 	}
 	return plan

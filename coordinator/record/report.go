@@ -37,6 +37,18 @@ func decodeReport(g manifest.Guest) (*api.GuestReport, error) {
 	return r, nil
 }
 
+// Disks describes the disks of each guest in a checkpoint, by the guest's name. Checkpoints of earlier
+// versions describe none. Neither does a damaged report, which a restart does not need.
+func Disks(m *manifest.Manifest) map[string][]*api.DiskReport {
+	disks := map[string][]*api.DiskReport{}
+	for _, g := range m.Guests {
+		if r, err := decodeReport(g); err == nil {
+			disks[g.Name] = r.GetDisks()
+		}
+	}
+	return disks
+}
+
 // Checkpoint returns the description of a committed checkpoint that operators see.
 func Checkpoint(m *manifest.Manifest) (*api.Checkpoint, error) {
 	var sum summary

@@ -164,5 +164,8 @@ func (s diskSource) Changed() extent.Set {
 	return s.extents.Changed
 }
 
+// Lost implements Forgetful.
+func (s diskSource) Lost() string { return s.extents.Lost }
+
 // Urgent implements repository.Tracked. The guest never waits for a reader.
 func (diskSource) Urgent() (off int64, ok bool) { return 0, false }

@@ -59,6 +59,13 @@ type Object struct {
 	repository.Source
 }
 
+// Forgetful is an optional interface of an Object's Source, which can lose track of the guest's writes.
+type Forgetful interface {
+	// Lost says why everything counts as changed although an instant was kept. It is empty if the
+	// source has not lost track.
+	Lost() string
+}
+
 // Nothing is an Instant without objects. It stands for a Volume that was not fixed, or whose objects
 // have been stored already.
 type Nothing struct{}
@@ -77,6 +84,7 @@ var (
 	_ repository.Source  = (*Copy)(nil)
 	_ repository.Lender  = (*Copy)(nil)
 	_ repository.Tracked = diskSource{}
+	_ Forgetful          = diskSource{}
 )
 
 // Open implements Instant.

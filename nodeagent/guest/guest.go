@@ -30,6 +30,7 @@ type Guest struct {
 	Injected uint64         // number of recorded frames injected when the guest was restored
 	Lacked   journal.Lacked // memory blocks missing when the guest was restored
 	Epoch    uint64         // epoch in which the guest's incarnation began
+	Origin   Origin
 
 	Bases          hostfile.Bases  // images below the guest's disks
 	ExcludedMemory *ExcludedMemory // nil until Machine is set
@@ -42,6 +43,15 @@ type Guest struct {
 	stall  *stall          // why a stalled guest stands still
 	ending *journal.Ending // how an ended or dead guest has ended
 }
+
+// Origin says how the present agent came to have a guest.
+type Origin int
+
+const (
+	Started   Origin = iota // it has launched or adopted the guest
+	Restored                // it has restored the guest from a checkpoint
+	Inherited               // it has found the guest of an earlier agent
+)
 
 // BootFiles are the paths from which QEMU loads a kernel and its RAM disk. They are empty if the
 // guest boots from a disk.

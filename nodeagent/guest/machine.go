@@ -30,6 +30,10 @@ type Machine interface {
 	// ReadySave prepares for SaveDevices while the guest runs. It returns an error if the machine
 	// cannot be saved.
 	ReadySave(ctx context.Context) error
+	// DiskSizes returns the size of each disk in bytes, by its name.
+	DiskSizes(ctx context.Context) (map[string]int64, error)
+	// EndFlushes removes what FlushDisks has added to the machine. Until then, no disk can be resized.
+	EndFlushes(ctx context.Context) error
 	// Trackable returns nil if the guest's memory can be captured live, else the reason why not.
 	Trackable(ctx context.Context) error
 	// ExitReason returns why the guest has ended, as a sentence with "it" for the guest, or "" if

@@ -145,7 +145,7 @@ func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing
 		need += spec.MemoryBytes
 		b := &builder{keeper: k, cluster: c, guest: &guest.Guest{Cluster: c.Name, Spec: spec, Dir: k.Host.Dir(c.Name, spec.Name), Epoch: req.Epoch}}
 		if len(req.Images) > 0 {
-			b.image = req.Images[i]
+			b.image, b.guest.Origin = req.Images[i], guest.Restored
 		}
 		builders = append(builders, b)
 	}

@@ -98,6 +98,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	for _, v := range g.volumes {
 		v.addTo(gi, g.report)
 	}
+	s.reportDisks(g)
 	devices, err := s.putBytes(ctx, storage.KindDevices, storage.KindDevices, g.devices)
 	if err != nil {
 		return nil, err

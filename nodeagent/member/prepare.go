@@ -73,6 +73,9 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 	if err != nil {
 		return next, err
 	}
+	if err := s.each(ctx, "describe disks", s.describeDisks); err != nil {
+		return next, err
+	}
 	if err := s.each(ctx, "check base images", s.recheckBases); err != nil {
 		return next, err
 	}

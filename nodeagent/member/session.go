@@ -104,6 +104,7 @@ func (s *session) discard() error {
 		}
 		g.volumes, g.devices, g.frames = nil, nil, nil
 	}
+	s.endFlushes()
 	s.node.Scratch.Release(s.scratch)
 	s.scratch = 0
 	return errors.Join(append(errs, s.writer.Abort())...)

@@ -54,11 +54,12 @@ type stored struct {
 // Concurrency: owned by the worker of the guest's cluster.
 type baseline struct {
 	images map[objectKey]*repository.Image
+	failed bool // images were dropped because a round could not store its own
 }
 
 // keep makes v the baseline of the next checkpoint, because the checkpoint of v was committed.
 func (v *volume) keep() {
-	v.base.images = map[objectKey]*repository.Image{}
+	*v.base = baseline{images: map[objectKey]*repository.Image{}}
 	for _, o := range v.stored {
 		v.base.images[o.objectKey] = o.image
 	}
@@ -333,6 +334,9 @@ func (s *session) store(ctx context.Context, v *volume, o capture.Object, opt re
 func (v *volume) addTo(image *api.GuestImage, report *api.GuestReport) {
 	for _, o := range v.stored {
 		image.Objects = append(image.Objects, storage.ObjectOf(o.kind, o.name, o.image.Ref))
+		if o.kind == storage.KindDiskMap { // it is no data of the guest
+			continue
+		}
 		stats := o.image.Stats
 		report.NonZeroBytes += uint64(stats.NonZeroBytes)
 		if o.kind == storage.KindMemory {

@@ -230,7 +230,7 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 		// The baseline may be missing in the repository, so the next checkpoint reads everything.
 		for _, g := range s.guests {
 			for _, v := range g.volumes {
-				v.base.images = nil
+				*v.base = baseline{failed: true}
 			}
 		}
 		return err

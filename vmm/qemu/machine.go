@@ -106,7 +106,10 @@ func (m *Machine) tidyDisks(ctx context.Context) {
 	try := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTime)
 		defer cancel()
-		return m.disks.Tidy(ctx)
+		if err := m.disks.Tidy(ctx); err != nil {
+			return err
+		}
+		return m.disks.Unexport(ctx)
 	}
 	if try(ctx) == nil {
 		return

@@ -176,6 +176,12 @@ func (m *Machine) FlushDisks(ctx context.Context) error {
 	return nil
 }
 
+// EndFlushes removes what FlushDisks has added to the machine. Until then, no disk can be resized.
+func (m *Machine) EndFlushes(ctx context.Context) error { return m.disks.EndFlushes(ctx) }
+
+// DiskSizes returns the size of each disk in bytes, by its name.
+func (m *Machine) DiskSizes(ctx context.Context) (map[string]int64, error) { return m.disks.Sizes(ctx) }
+
 // DiskErrors implements vmm.DiskWatcher.
 func (m *Machine) DiskErrors(ctx context.Context) ([]vmm.DiskError, error) {
 	all, err := m.disks.Errors(ctx)

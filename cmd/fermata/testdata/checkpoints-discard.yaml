@@ -21,4 +21,8 @@ off_fabric: []
 frames_discarded: 0
 taken_bytes: 0
 damage: ""
+memory_bytes: 0
+memory_on_disk_bytes: 0
+disk_bytes: 0
+disk_read_bytes: 0
 guests: []

@@ -22,4 +22,8 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: 'manifest: digest differs'
+    memory_bytes: 0
+    memory_on_disk_bytes: 0
+    disk_bytes: 0
+    disk_read_bytes: 0
     guests: []

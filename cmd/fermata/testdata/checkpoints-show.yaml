@@ -26,6 +26,10 @@ off_fabric:
 frames_discarded: 0
 taken_bytes: 0
 damage: ""
+memory_bytes: 671088640
+memory_on_disk_bytes: 16777216
+disk_bytes: 134217728
+disk_read_bytes: 41943040
 guests:
   - name: a
     node: node1
@@ -66,9 +70,31 @@ guests:
     copied_in_pause_bytes: 65536
     peak_buffer_bytes: 1048576
     taken_bytes: 25165824
-    disk_bytes: 0
-    disk_read_bytes: 0
+    disk_bytes: 134217728
+    disk_read_bytes: 41943040
     disks_reason: ""
+    disks_full_reason: 'scratch: it was resized from 1073741824 to 2147483648 bytes'
+    memory_bytes: 402653184
+    memory_on_disk_bytes: 16777216
+    disks:
+      - name: root
+        size_bytes: 21474836480
+        data_bytes: 100663296
+        image: debian
+        path: ""
+        read_only: false
+      - name: scratch
+        size_bytes: 2147483648
+        data_bytes: 33554432
+        image: ""
+        path: ""
+        read_only: false
+      - name: tools
+        size_bytes: 629145600
+        data_bytes: 0
+        image: ""
+        path: /srv/images/tools.iso
+        read_only: true
   - name: b
     node: node2
     stopped: "2023-11-14T22:13:22.001Z"
@@ -111,3 +137,7 @@ guests:
     disk_bytes: 0
     disk_read_bytes: 0
     disks_reason: ""
+    disks_full_reason: ""
+    memory_bytes: 268435456
+    memory_on_disk_bytes: 0
+    disks: []

@@ -7,10 +7,30 @@ plan:
     node: node1
     memory_bytes: 536870912
     vcpus: 1
+    disks:
+      - name: root
+        size_bytes: 21474836480
+        data_bytes: 100663296
+        image: debian
+        path: ""
+        read_only: false
+      - name: scratch
+        size_bytes: 2147483648
+        data_bytes: 33554432
+        image: ""
+        path: ""
+        read_only: false
+      - name: tools
+        size_bytes: 629145600
+        data_bytes: 0
+        image: ""
+        path: /srv/images/tools.iso
+        read_only: true
   - guest: b
     node: node2
     memory_bytes: 268435456
     vcpus: 2
+    disks: []
 skipped:
   - 'demo@2: pack 1c: missing'
 clock_stepped: false

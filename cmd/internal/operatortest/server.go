@@ -291,7 +291,7 @@ func (s *Server) Restart(r *api.RestartRequest, stream grpc.ServerStreamingServe
 		Skipped: []string{fmt.Sprintf("%s@2: pack 1c: missing", c.GetName())},
 	}
 	for _, g := range c.GetGuests() {
-		report.Plan = append(report.Plan, &api.Assignment{Guest: g.GetName(), Node: g.GetNode(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus()})
+		report.Plan = append(report.Plan, &api.Assignment{Guest: g.GetName(), Node: g.GetNode(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(), Disks: disksOf(g.GetName())})
 	}
 	if !r.GetDryRun() {
 		report.RestartUs, report.FramesInjected = 1_234_500, 3

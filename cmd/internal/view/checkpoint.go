@@ -18,32 +18,39 @@ type Checkpoints struct {
 
 // Checkpoint is the output of "checkpoints show" and "checkpoint".
 type Checkpoint struct {
-	ID               string      `json:"id"`
-	Cluster          string      `json:"cluster"`
-	Epoch            uint64      `json:"epoch"`
-	Label            string      `json:"label"`
-	Created          Instant     `json:"created"`
-	QEMUVersion      string      `json:"qemu_version"`
-	Cut              string      `json:"cut"`                     // coloured or barrier
-	MaxPauseMS       float64     `json:"max_pause_ms"`            // the longest pause of a guest
-	MaxSilentMS      float64     `json:"max_silent_ms,omitempty"` // the longest time in which a guest received no frames, including its pause
-	SkewMS           float64     `json:"skew_ms"`
-	ResumedMS        float64     `json:"resumed_ms"` // from the request until all guests ran again
-	DurableMS        float64     `json:"durable_ms"` // from the request until the commit
-	RawBytes         uint64      `json:"raw_bytes"`
-	NonZeroBytes     uint64      `json:"non_zero_bytes"`
-	UniqueBytes      uint64      `json:"unique_bytes,omitempty"` // distinct pages; 0 if they were not counted
-	NewBytes         uint64      `json:"new_bytes"`              // pages stored for the first time
-	StoredBytes      uint64      `json:"stored_bytes"`
-	FramesRecorded   uint64      `json:"frames_recorded"`
-	ChannelsRecorded bool        `json:"channels_recorded"`
-	Networks         []string    `json:"networks"`         // networks whose frames in flight the checkpoint contains
-	Unrecorded       []string    `json:"bypassed"`         // networks on bridges of the nodes, whose frames in flight it does not contain
-	OffFabric        []string    `json:"off_fabric"`       // guests on networks unknown to Fermata, whose frames in flight it does not contain
-	FramesDiscarded  uint64      `json:"frames_discarded"` // frames in flight that --discard-channels omitted
-	TakenBytes       uint64      `json:"taken_bytes"`      // memory that was read from guests captured live
-	Damage           string      `json:"damage"`           // why no cluster can be restarted from it; other fields may then be empty
-	Guests           []GuestPart `json:"guests"`
+	ID               string   `json:"id"`
+	Cluster          string   `json:"cluster"`
+	Epoch            uint64   `json:"epoch"`
+	Label            string   `json:"label"`
+	Created          Instant  `json:"created"`
+	QEMUVersion      string   `json:"qemu_version"`
+	Cut              string   `json:"cut"`                     // coloured or barrier
+	MaxPauseMS       float64  `json:"max_pause_ms"`            // the longest pause of a guest
+	MaxSilentMS      float64  `json:"max_silent_ms,omitempty"` // the longest time in which a guest received no frames, including its pause
+	SkewMS           float64  `json:"skew_ms"`
+	ResumedMS        float64  `json:"resumed_ms"` // from the request until all guests ran again
+	DurableMS        float64  `json:"durable_ms"` // from the request until the commit
+	RawBytes         uint64   `json:"raw_bytes"`
+	NonZeroBytes     uint64   `json:"non_zero_bytes"`
+	UniqueBytes      uint64   `json:"unique_bytes,omitempty"` // distinct pages; 0 if they were not counted
+	NewBytes         uint64   `json:"new_bytes"`              // pages stored for the first time
+	StoredBytes      uint64   `json:"stored_bytes"`
+	FramesRecorded   uint64   `json:"frames_recorded"`
+	ChannelsRecorded bool     `json:"channels_recorded"`
+	Networks         []string `json:"networks"`         // networks whose frames in flight the checkpoint contains
+	Unrecorded       []string `json:"bypassed"`         // networks on bridges of the nodes, whose frames in flight it does not contain
+	OffFabric        []string `json:"off_fabric"`       // guests on networks unknown to Fermata, whose frames in flight it does not contain
+	FramesDiscarded  uint64   `json:"frames_discarded"` // frames in flight that --discard-channels omitted
+	TakenBytes       uint64   `json:"taken_bytes"`      // memory that was read from guests captured live
+	Damage           string   `json:"damage"`           // why no cluster can be restarted from it; other fields may then be empty
+
+	// Sums of the guests' fields.
+	MemoryBytes       uint64 `json:"memory_bytes"`
+	MemoryOnDiskBytes uint64 `json:"memory_on_disk_bytes"`
+	DiskBytes         uint64 `json:"disk_bytes"`
+	DiskReadBytes     uint64 `json:"disk_read_bytes"`
+
+	Guests []GuestPart `json:"guests"`
 }
 
 // GuestPart describes one guest's part of a checkpoint.
@@ -81,6 +88,11 @@ type GuestPart struct {
 	DiskBytes          uint64 `json:"disk_bytes"`            // part of raw_bytes: disk data that is not in the base images
 	DiskReadBytes      uint64 `json:"disk_read_bytes"`       // disk data that was read
 	DisksReason        string `json:"disks_reason"`          // why disks were copied during the pause
+	DisksFullReason    string `json:"disks_full_reason"`     // which disks were read whole, and why
+	MemoryBytes        uint64 `json:"memory_bytes"`          // raw_bytes without disk_bytes
+	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`  // memory that was read and equals blocks of disks or base images
+
+	Disks []GuestDisk `json:"disks"`
 }
 
 // Phases holds the duration of each phase of a cut, in microseconds. Gate and Drain come
@@ -126,6 +138,10 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 	}
 	for _, g := range c.Guests {
 		c.MaxPauseMS, c.MaxSilentMS = max(c.MaxPauseMS, g.PauseMS), max(c.MaxSilentMS, g.SilentMS)
+		c.MemoryBytes += g.MemoryBytes
+		c.MemoryOnDiskBytes += g.MemoryOnDiskBytes
+		c.DiskBytes += g.DiskBytes
+		c.DiskReadBytes += g.DiskReadBytes
 	}
 	return c
 }
@@ -149,6 +165,8 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		ArmUS: m.GetArmUs(), WriteFaults: m.GetWriteFaults(), LongestWaitUS: m.GetLongestWaitUs(),
 		CopiedInPauseBytes: m.GetCopiedInPauseBytes(), PeakBufferBytes: m.GetPeakBufferBytes(), TakenBytes: m.GetTakenBytes(),
 		DiskBytes: m.GetDiskBytes(), DiskReadBytes: m.GetDiskReadBytes(), DisksReason: m.GetDisksReason(),
+		DisksFullReason: m.GetDisksFullReason(), Disks: ofDiskReports(m.GetDisks()),
+		MemoryBytes: m.GetRawBytes() - min(m.GetDiskBytes(), m.GetRawBytes()), MemoryOnDiskBytes: m.GetMemoryOnDiskBytes(),
 	}
 }
 
@@ -186,6 +204,10 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	}
 	f.Add("data", fmt.Sprintf("%s of %s not zero, %s%s new, %s stored",
 		render.Bytes(c.NonZeroBytes), render.Bytes(c.RawBytes), distinct, render.Bytes(c.NewBytes), render.Bytes(c.StoredBytes)))
+	if slices.ContainsFunc(c.Guests, func(g GuestPart) bool { return len(g.Disks) > 0 }) {
+		f.Add("memory", fmt.Sprintf("%s, %s read and stored as references to disk blocks", render.Bytes(c.MemoryBytes), render.Bytes(c.MemoryOnDiskBytes)))
+		f.Add("disks", fmt.Sprintf("%s without base images, %s read", render.Bytes(c.DiskBytes), render.Bytes(c.DiskReadBytes)))
+	}
 	if c.ChannelsRecorded {
 		channels := fmt.Sprintf("%d frames recorded", c.FramesRecorded)
 		if len(c.Networks) > 0 {
@@ -215,6 +237,9 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		if g.DisksReason != "" {
 			f.Add("guest "+g.Name, "disks were copied during the pause: "+g.DisksReason)
 		}
+		if g.DisksFullReason != "" {
+			f.Add("guest "+g.Name, "disks were read whole ("+g.DisksFullReason+")")
+		}
 	}
 	if err := f.Write(w); err != nil {
 		return err
@@ -231,7 +256,10 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 			render.Millis(millis(p.Channels)), render.Millis(millis(p.Continue)), render.Millis(millis(p.Reclaim+p.Other)), render.Bytes(g.TakenBytes), render.Millis(millis(g.LongestWaitUS)),
 			render.Bytes(g.NonZeroBytes), g.FramesRecorded, g.UndrainedNICs)
 	}
-	return section(w, rows)
+	if err := section(w, rows); err != nil {
+		return err
+	}
+	return writeDisks(w, c.Guests, func(g GuestPart) (string, []GuestDisk) { return g.Name, g.Disks })
 }
 
 // silence formats a silent time. It returns an empty string for 0, because checkpoints of

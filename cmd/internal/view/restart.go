@@ -32,10 +32,11 @@ type Restart struct {
 
 // Assignment says on which node a guest is restored.
 type Assignment struct {
-	Guest       string `json:"guest"`
-	Node        string `json:"node"`
-	MemoryBytes uint64 `json:"memory_bytes"`
-	VCPUs       uint32 `json:"vcpus"`
+	Guest       string      `json:"guest"`
+	Node        string      `json:"node"`
+	MemoryBytes uint64      `json:"memory_bytes"`
+	VCPUs       uint32      `json:"vcpus"`
+	Disks       []GuestDisk `json:"disks"`
 }
 
 // OfRestartReport converts the coordinator's report. Skipped checkpoints stay in their order,
@@ -45,7 +46,7 @@ func OfRestartReport(m *api.RestartReport) Restart {
 		CheckpointID: m.GetCheckpointId(), DryRun: m.GetDryRun(),
 		RestartMS: millis(m.GetRestartUs()), FramesInjected: m.GetFramesInjected(),
 		Plan: collect(m.GetPlan(), func(a *api.Assignment) Assignment {
-			return Assignment{Guest: a.GetGuest(), Node: a.GetNode(), MemoryBytes: a.GetMemoryBytes(), VCPUs: a.GetVcpus()}
+			return Assignment{Guest: a.GetGuest(), Node: a.GetNode(), MemoryBytes: a.GetMemoryBytes(), VCPUs: a.GetVcpus(), Disks: ofDiskReports(a.GetDisks())}
 		}, func(a Assignment) string { return a.Guest }),
 		Skipped: list(m.GetSkipped()),
 
@@ -57,7 +58,7 @@ func OfRestartReport(m *api.RestartReport) Restart {
 	}
 }
 
-// WriteTable writes the outcome of the restart or of its dry run, and the node of each guest.
+// WriteTable writes the outcome of the restart or of its dry run, and the node and disks of each guest.
 func (d Restart) WriteTable(w io.Writer) error {
 	for _, s := range d.Skipped {
 		if _, err := fmt.Fprintf(w, "skipped: %s\n", render.Clean(s)); err != nil {
@@ -92,7 +93,10 @@ func (d Restart) WriteTable(w io.Writer) error {
 	for _, a := range d.Plan {
 		rows.Add(a.Guest, a.Node, render.Bytes(a.MemoryBytes), a.VCPUs)
 	}
-	return section(w, rows)
+	if err := section(w, rows); err != nil {
+		return err
+	}
+	return writeDisks(w, d.Plan, func(a Assignment) (string, []GuestDisk) { return a.Guest, a.Disks })
 }
 
 func joined(words []string) string { return strings.Join(words, ",") }

@@ -3,7 +3,6 @@ package disk
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"fermata/vmm"
 	"fermata/vmm/qmp"
@@ -20,10 +19,8 @@ func (d *Disks) undisturbed(ctx context.Context) (blocks []blockInfo, err error)
 	if err != nil {
 		return nil, err
 	}
-	for _, job := range jobs {
-		if strings.HasPrefix(job.Device, exportPrefix) {
-			continue
-		}
+	if len(jobs) > 0 {
+		job := jobs[0]
 		for _, r := range d.records { // QEMU does not say which disks a job uses
 			r.disturbed = fmt.Sprintf("somebody else has run a %s job in QEMU", job.Type)
 		}
