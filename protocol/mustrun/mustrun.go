@@ -33,6 +33,7 @@ const (
 	UFFD       Tier = "uffd"        // userfaultfd(2), including faults raised in the kernel
 	NetNS      Tier = "netns"       // root, and a network namespace can be created
 	FUSE       Tier = "fuse"        // root, and /dev/fuse opens
+	Loop       Tier = "loop"        // root, losetup, and a free loop device
 	Gluster    Tier = "gluster"     // root, and glusterd and mount.glusterfs in PATH
 	Etcd       Tier = "etcd"        // etcd in PATH
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
@@ -44,7 +45,7 @@ const (
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Gluster, Etcd, Libvirt, Cgroup, Tools, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Loop, Gluster, Etcd, Libvirt, Cgroup, Tools, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

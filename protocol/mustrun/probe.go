@@ -64,6 +64,8 @@ func probe(tier Tier) error {
 		return probeNetNS()
 	case FUSE:
 		return probeFUSE()
+	case Loop:
+		return errors.Join(probeRoot(), exec.Command("losetup", "--find").Run())
 	case GuestImage:
 		_, err := guestDir()
 		return err
@@ -82,14 +84,16 @@ const (
 // offered lists the tiers that this kernel can support. It leaves out KVM if
 // there is neither a device /dev/kvm nor an entry for it in /proc/misc; if either
 // exists, KVM is expected to work. It leaves out HugePages if the kernel has none of
-// 2 MiB.
+// 2 MiB, and Loop if /dev has no loop devices, as in most containers.
 func offered() []Tier {
 	_, err := os.Stat("/dev/kvm")
 	misc, readErr := os.ReadFile("/proc/misc") // each line is "number name" (proc_misc(5))
 	kvm := err == nil || readErr != nil || hasWord(string(misc), "kvm")
 	_, err = os.Stat(hugePages)
 	huge := !errors.Is(err, os.ErrNotExist)
-	return slices.DeleteFunc(Tiers(), func(t Tier) bool { return t == KVM && !kvm || t == HugePages && !huge })
+	_, err = os.Stat("/dev/loop-control")
+	loop := err == nil
+	return slices.DeleteFunc(Tiers(), func(t Tier) bool { return t == KVM && !kvm || t == HugePages && !huge || t == Loop && !loop })
 }
 
 // CgroupDir returns the top of the cgroup2 file system, or an error if cgroups cannot be created there.
