@@ -56,6 +56,9 @@ func TestSnapshotDisk_Discard(t *testing.T) {
 	if !e.Own.Equal(extent.Of(part)) {
 		t.Errorf("the overlay holds %v, want %v", e.Own, part)
 	}
+	if !e.Zero.Empty() {
+		t.Errorf("%v count as zeros, but held data at the instant", e.Zero)
+	}
 	got := make([]byte, part.Len)
 	if _, err := s.ReadAt(got, part.Off); err != nil || !bytes.Equal(got, bytes.Repeat([]byte{7}, len(got))) {
 		t.Errorf("read %d, %v, want only 7 as before the discard", got[0], err)

@@ -26,7 +26,7 @@ func TestSnapshotDisk_ZerosOfTheInstant(t *testing.T) {
 			s, err := prepareSnapshot(t, m)
 			must(t, err)
 			must(t, s.Fix(t.Context()))
-			guestDoes("discard 0 1M", "write -z -u 1M 1M", "write -P 8 50G 1M")
+			guestDoes("discard 0 1M", "write -z -u 1M 1M", "write -z 50G 1M")
 			e, err := s.Open(t.Context())
 			must(t, err)
 			if got, want := e.Own.Subtract(e.Zero), extent.Of(extent.Extent{Len: 3 << 20}); !got.Equal(want) {

@@ -302,24 +302,24 @@ func (s *Snapshot) extents(ctx context.Context) (own, changed extent.Set, err er
 
 // zeros returns parts that held only zeros at the instant.
 //
-// The disk cannot say that, because the guest may have discarded data since. The view can, but it
-// only looks at the topmost image and the scratch file (cbw_co_snapshot_block_status in
-// block/copy-before-write.c). It reports the parts of lower images as holes. The guest has not touched
-// such a part since the instant, or the scratch file would hold it. So what the disk has said about the
-// part earlier is true for the instant, too.
+// The guest may have discarded data since. But the filter has then copied it to the scratch file first,
+// so we ask for the zeros first, and for the data in the scratch file afterwards. The view alone is not
+// enough: before QEMU 8.0 it often describes the present disk (hbitmap_status in util/hbitmap.c).
 func (s *Snapshot) zeros(ctx context.Context) (extent.Set, error) {
-	const allocation, hole, zero = "base:allocation", 1, 2 // see the specification of NBD
-	isZero := func(flags uint32) bool { return flags&zero != 0 }
-	top, err := s.where(ctx, view, allocation, isZero)
-	if err != nil || s.based { // nobody reads the parts of a base image
-		return top, err
+	const allocation, zero = "base:allocation", 2 // see the specification of NBD
+	part := layers
+	if s.based {
+		part = view // it looks only at the topmost image, and the file system of a base image may hang
 	}
-	lower, err := s.where(ctx, layers, allocation, isZero)
-	if err != nil {
-		return top, err
+	now, err := s.where(ctx, part, allocation, func(flags uint32) bool { return flags&zero != 0 })
+	if err != nil || now.Empty() {
+		return now, err
 	}
-	held, err := s.where(ctx, view, allocation, func(flags uint32) bool { return flags&hole == 0 })
-	return top.Union(lower.Subtract(held)), err
+	if err := s.disks.exportNode(ctx, s.id+scratchFile); err != nil {
+		return now, err
+	}
+	saved, err := s.where(ctx, scratchFile, allocation, func(flags uint32) bool { return flags&zero == 0 })
+	return now.Subtract(saved), err
 }
 
 func (s *Snapshot) where(ctx context.Context, part, metadata string, is func(uint32) bool) (extent.Set, error) {

@@ -200,14 +200,8 @@ func (d *Disks) flushScratch(ctx context.Context, filterNode string) error {
 	if err := d.listen(ctx); err != nil {
 		return err
 	}
-	exports, err := d.exports(ctx)
-	if err != nil {
+	if err := d.exportNode(ctx, name); err != nil {
 		return err
-	}
-	if !slices.Contains(exports, name) {
-		if err := d.Monitor.Execute(ctx, "block-export-add", readOnlyExport(name, name), nil); err != nil {
-			return err
-		}
 	}
 	c, err := d.dial(ctx, name, "")
 	if err != nil {
@@ -221,6 +215,15 @@ func (d *Disks) flushScratch(ctx context.Context, filterNode string) error {
 		return fmt.Errorf("%w: the scratch file of a snapshot does not answer: %w", vmm.ErrDisk, err)
 	}
 	return nil
+}
+
+// exportNode exports a node under its own name, unless QEMU already does.
+func (d *Disks) exportNode(ctx context.Context, name string) error {
+	exports, err := d.exports(ctx)
+	if err != nil || slices.Contains(exports, name) {
+		return err
+	}
+	return d.Monitor.Execute(ctx, "block-export-add", readOnlyExport(name, name), nil)
 }
 
 // unexport removes exports and waits until QEMU has closed them.
