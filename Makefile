@@ -28,6 +28,7 @@ FUZZTIME ?= 10s
 CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
 	./cmd/internal/lab ./cmd/internal/progress ./cmd/internal/remote \
 	./vmm/qmp ./vmm/nbd ./vmm/uffd ./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
+	./imageio/basefile ./imageio/overlap \
 	./imageio/packstore ./imageio/prune ./imageio/transfer ./imageio/tree ./imageio/vfs/...
 
 # These packages are concurrent, too, but have tests that are too slow for the race detector or need

@@ -50,6 +50,7 @@ type Index struct {
 	ids      []pack.ID           // guarded by mu; by ordinal; it only grows, so ordinals stay valid
 	ordinals map[pack.ID]uint32  // guarded by mu; of the packs that are in the index now
 	held     map[uint32][]uint32 // guarded by mu; numbers of a pack's segments, by its ordinal
+	last     map[pack.ID]bool    // guarded by mu; see PutLast
 	free     []uint32            // guarded by mu; numbers of segments that can be reused
 
 	lowest bool // immutable; see NewLowest
@@ -105,7 +106,7 @@ func tagOf(id object.ID) uint8 { return max(1, id[9]) }
 
 // New returns an empty index.
 func New() *Index {
-	x := &Index{ordinals: map[pack.ID]uint32{}, held: map[uint32][]uint32{}}
+	x := &Index{ordinals: map[pack.ID]uint32{}, held: map[uint32][]uint32{}, last: map[pack.ID]bool{}}
 	x.segments.Store(new([]*segment))
 	return x
 }
@@ -116,6 +117,21 @@ func NewLowest() *Index {
 	x := New()
 	x.lowest = true
 	return x
+}
+
+// PutLast makes an index of NewLowest prefer all other packs to this one. Call it before Add.
+func (x *Index) PutLast(id pack.ID) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.last[id] = true
+}
+
+// before reports whether pack a is preferred to b. Callers hold mu.
+func (x *Index) before(a, b pack.ID) bool {
+	if x.last[a] != x.last[b] {
+		return x.last[b]
+	}
+	return bytes.Compare(a[:], b[:]) < 0
 }
 
 // Reserve makes room for about the given number of additional objects. Without it,
@@ -149,7 +165,7 @@ func (x *Index) Add(id pack.ID, objects []pack.Object) uint32 {
 	defer x.mu.RUnlock()
 	segments := *x.segments.Load()
 	// wins reports whether a location in this pack replaces one in another pack.
-	wins := func(other uint32) bool { return x.lowest && bytes.Compare(id[:], x.ids[other][:]) < 0 }
+	wins := func(other uint32) bool { return x.lowest && x.before(id, x.ids[other]) }
 	for _, number := range numbers {
 		s := segments[number]
 		if s == nil || s.pack != ord {

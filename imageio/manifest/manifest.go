@@ -98,6 +98,9 @@ func (k Kind) Valid() bool {
 	}
 }
 
+// MayRefer reports whether images of this kind may have pages in files outside the repository.
+func (k Kind) MayRefer() bool { return k == KindMemory || k == KindDiskData || k == KindDisk }
+
 // Stats summarises the contents of a checkpoint and the time that it took.
 type Stats struct {
 	RawBytes     uint64            `json:"raw_bytes"`

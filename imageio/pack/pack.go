@@ -28,7 +28,8 @@
 //
 // There are no gaps between runs, nor between the objects of a run, so a reader computes
 // offsets by adding lengths. Numbers are little-endian. In an encrypted pack (version 2),
-// each run is sealed, and so are the tables after the header in the trailer.
+// each run is sealed, and so are the tables after the header in the trailer. Versions 3
+// and 4 are the same for a reference pack; see Reference.
 //
 // A pack gets its final name only after all of it is durable. Only Writer.Finalise gives a
 // pack its final name.
@@ -148,6 +149,8 @@ type Trailer struct {
 	Header  Header
 	Runs    []Run
 	Objects []Object // ordered by run and offset
+	// Reference is nil except in a reference pack, which has neither Runs nor Objects.
+	Reference *Reference
 }
 
 // headerKind is the frame of the header. Its body is JSON, because a pack has

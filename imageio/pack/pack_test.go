@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
 	"fermata/imageio/frame"
 	"fermata/imageio/object"
@@ -210,7 +211,7 @@ func TestReadTrailer_NewerVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tail[f.length+8] = sealedVersion + 1
+	tail[f.length+8] = sealedVersion + referenceVersions + 1
 	sum := object.Sum(tail[:f.length+footerHeadLen])
 	f.digest = sum
 	if _, err := decodeTrailer(tail, f, nil); !errors.Is(err, frame.ErrNewerFormat) {
@@ -286,6 +287,8 @@ func FuzzDecodeTrailer(f *testing.F) {
 		f.Add(tail)
 	}
 	seed(Trailer{Header: testHeader()}, 0)
+	seed(Trailer{Header: testHeader(), Reference: &Reference{
+		basefile.File{Size: 1 << 30, Path: "/srv/base"}, basefile.Part{Number: 1, IDs: []object.ID{{1}, {2}}, Pages: []uint16{3, 9}}}}, 0)
 	seed(Trailer{Header: testHeader(),
 		Runs:    []Run{{StoredLen: 5, RawLen: 4096, Count: 1, Algorithm: S2}},
 		Objects: []Object{{ID: object.ID{1}, Kind: object.KindPage, Length: 4096}}}, 5)

@@ -62,6 +62,9 @@ func encodeTrailer(header []byte, t *Trailer, offset int64, domain *seal.Domain)
 		}
 		version = sealedVersion
 	}
+	if t.Reference != nil {
+		version += referenceVersions
+	}
 	out := make([]byte, 0, 4+len(header)+len(tables)+footerLen)
 	out = binary.LittleEndian.AppendUint32(out, uint32(len(header)))
 	out = append(out, header...)
@@ -78,6 +81,9 @@ func encodeTrailer(header []byte, t *Trailer, offset int64, domain *seal.Domain)
 
 // encodeTables returns the tables as tableReader.tables reads them.
 func encodeTables(t *Trailer) []byte {
+	if t.Reference != nil {
+		return t.Reference.encode()
+	}
 	out := make([]byte, 0, 8+len(t.Runs)*runEntryLen+len(t.Objects)*objEntryLen)
 	out = binary.LittleEndian.AppendUint32(out, uint32(len(t.Runs)))
 	out = binary.LittleEndian.AppendUint32(out, uint32(len(t.Objects)))
@@ -125,9 +131,14 @@ func decodeTrailer(data []byte, f footer, domain *seal.Domain) (*Trailer, error)
 	if sum != f.digest {
 		return nil, errors.New("trailer: wrong digest")
 	}
-	switch v := binary.LittleEndian.Uint32(data[f.length+8:]); {
+	v := binary.LittleEndian.Uint32(data[f.length+8:])
+	refers := v == plainVersion+referenceVersions || v == sealedVersion+referenceVersions
+	if refers {
+		v -= referenceVersions
+	}
+	switch {
 	case v != plainVersion && v != sealedVersion:
-		return nil, fmt.Errorf("pack has version %d, this program knows %d and %d: %w", v, plainVersion, sealedVersion, frame.ErrNewerFormat)
+		return nil, fmt.Errorf("pack has version %d, this program knows %d to %d: %w", v, plainVersion, sealedVersion+referenceVersions, frame.ErrNewerFormat)
 	case v == sealedVersion && domain == nil:
 		return nil, errors.New("trailer is encrypted, but the repository is not")
 	case v == plainVersion && domain != nil:
@@ -149,7 +160,12 @@ func decodeTrailer(data []byte, f footer, domain *seal.Domain) (*Trailer, error)
 			return nil, fmt.Errorf("trailer: %w", err)
 		}
 	}
-	if err := d.tables(t); err != nil {
+	if refers {
+		t.Reference, err = d.reference()
+	} else {
+		err = d.tables(t)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err := t.place(int64(headerLen), f.offset, uint32(overhead)); err != nil {
@@ -281,5 +297,5 @@ func placeObjects(objects []Object, run, rawLen uint32) error {
 // equal reports whether t and o are equal. It compares the trailer of a new pack
 // with what a reader would decode.
 func (t *Trailer) equal(o *Trailer) bool {
-	return t.Header == o.Header && slices.Equal(t.Runs, o.Runs) && slices.Equal(t.Objects, o.Objects)
+	return t.Header == o.Header && slices.Equal(t.Runs, o.Runs) && slices.Equal(t.Objects, o.Objects) && t.Reference.equal(o.Reference)
 }

@@ -38,7 +38,7 @@ func TestStore_FindsAPackThatIsRenamedMeanwhile(t *testing.T) {
 	ctx := context.Background()
 	fsys := &renamingFS{FS: crashfs.New(1)}
 	files := &durable.Dir{FS: fsys, Path: "/repo", Names: durable.NewNames(rand.NewChaCha8([32]byte{1}))}
-	s := New(files, "r", 1)
+	s := New(files, "r", 1, nil)
 	if err := errors.Join(fsys.Mkdir("/repo"), s.Prepare(ctx, nil)); err != nil {
 		t.Fatal(err)
 	}

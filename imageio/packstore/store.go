@@ -15,6 +15,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
 	"fermata/imageio/durable"
 	"fermata/imageio/manifest"
@@ -31,6 +32,8 @@ var ErrPackMissing = sentinel.New("aborted", "pack is missing")
 //
 // Concurrency: all methods may be called from any goroutine.
 type Store struct {
+	Bases basefile.Finder // immutable; opens the files that reference packs describe
+
 	files      *durable.Dir // immutable
 	repository string       // immutable; ID of the repository, which is in every pack
 	workers    int          // immutable
@@ -39,8 +42,8 @@ type Store struct {
 
 // New returns the store in the directory of a repository. workers is how many goroutines
 // may decode packs for one reader.
-func New(files *durable.Dir, repository string, workers int) *Store {
-	return &Store{files: files, repository: repository, workers: workers, decoder: &pack.Decoder{Domain: files.Domain}}
+func New(files *durable.Dir, repository string, workers int, bases basefile.Finder) *Store {
+	return &Store{Bases: bases, files: files, repository: repository, workers: workers, decoder: &pack.Decoder{Domain: files.Domain}}
 }
 
 // Workers returns how many goroutines may decode packs for one reader.

@@ -67,6 +67,9 @@ func mark(ctx context.Context, r *repository.Repository, packs []pack.ID, memory
 		if err != nil {
 			return err
 		}
+		if t.Reference != nil {
+			return nil // it holds no data, so it is never compacted
+		}
 		size, err := r.Packs.Size(id)
 		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s is being swept: try again", pack.Name(id))
@@ -133,7 +136,7 @@ func (k *marking) pass(ctx context.Context, packs []pack.ID, shard int, each fun
 	}
 	var mu sync.Mutex
 	return k.r.Packs.Trailers(ctx, packs, func(_ int, id pack.ID, t *pack.Trailer, err error) error {
-		if err != nil {
+		if err != nil || t.Reference != nil {
 			return err
 		}
 		mu.Lock()

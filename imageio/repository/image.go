@@ -50,6 +50,17 @@ func (img *Image) leaf(i int) leaf {
 	return leaf{}
 }
 
+// Leaves yields the leaves that are not all zeros.
+func (img *Image) Leaves(yield func(object.ID) bool) {
+	for _, branch := range img.branches {
+		for _, l := range branch {
+			if !l.id.IsZero() && !yield(l.id) {
+				return
+			}
+		}
+	}
+}
+
 // set replaces leaf i, for which put.reserve has made room.
 func (img *Image) set(i int, l leaf) { img.branches[i/object.Fanout][i%object.Fanout] = l }
 

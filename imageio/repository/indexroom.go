@@ -13,7 +13,8 @@ import (
 //
 // Concurrency: safe for use by several goroutines.
 type indexRoom struct {
-	limit int // number of objects; 0: no bound
+	limit int          // number of objects; 0: no bound
+	lent  func() int64 // see Config.IndexLent
 
 	mu       sync.Mutex
 	learnt   *sync.Cond      // on mu; signalled when learning decreases
@@ -31,11 +32,19 @@ func newIndexRoom(bytes int64) *indexRoom {
 	return m
 }
 
+// usable returns the part of limit that is not lent.
+func (m *indexRoom) usable() int {
+	if m.lent == nil {
+		return m.limit
+	}
+	return m.limit - int(m.lent()/index.ObjectBytes)
+}
+
 // worthReading reports whether a pack may fit. known is the number of objects in the index.
 func (m *indexRoom) worthReading(id pack.ID, known int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.limit == 0 || known+max(1, m.declined[id]) <= m.limit
+	return m.limit == 0 || known+max(1, m.declined[id]) <= m.usable()
 }
 
 // learn adds a pack to the index if it fits. While other packs are being added, some of their
@@ -43,7 +52,7 @@ func (m *indexRoom) worthReading(id pack.ID, known int) bool {
 func (m *indexRoom) learn(x *index.Index, id pack.ID, objects []pack.Object) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for m.limit > 0 && x.Len()+m.learning+len(objects) > m.limit {
+	for m.limit > 0 && x.Len()+m.learning+len(objects) > m.usable() {
 		if m.learning == 0 {
 			m.declined[id] = len(objects)
 			return

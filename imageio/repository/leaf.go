@@ -31,7 +31,7 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	if old == nil && p.sameAsBase(wk, i) {
 		return nil
 	}
-	wk.printing = p.opt.Fingerprint
+	wk.printing, wk.referred = p.opt.Fingerprint, p.referred
 	stats, print, err := p.pages(wk, part, p.w.putPages)
 	wk.printing = false
 	if err == nil && p.opt.Audit {
@@ -44,6 +44,9 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 		id, err := p.w.putNode(wk, object.KindLeaf, wk.node)
 		if err != nil {
 			return err
+		}
+		if p.opt.Hashed != nil {
+			p.opt.Hashed(id, wk.children[:object.PageCount(part.Len)])
 		}
 		p.image.set(i, leaf{id: id, packs: sortedClone(wk.holders.packs), print: print, nonZero: int32(stats.NonZeroBytes)})
 	}

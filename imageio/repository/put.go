@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/extent"
 	"fermata/imageio/object"
 )
@@ -36,6 +37,14 @@ type PutOptions struct {
 	// Audit also reads and hashes the leaves that are taken from Base. If one differs, the
 	// source has missed a change, and PutImage fails with ErrDiverged and the leaf's offset.
 	Audit bool
+	// Refer stores no pages that the files of Writer.Refer contain. Readers then need those files,
+	// also for an image that has this one as its Base.
+	Refer bool
+	// Prefer names files that readers need anyway. Refer uses others only for pages that these lack.
+	Prefer []basefile.File
+	// Hashed is called with each leaf that is not taken from Base, and with its pages, which are
+	// valid until it returns. Several goroutines call it at a time.
+	Hashed func(leaf object.ID, pages []object.ID)
 	// Progress is called with the number of bytes that are done, zeros included. Calls are
 	// never concurrent, and doneBytes never decreases. The last call has the size.
 	Progress func(doneBytes int64)
@@ -73,6 +82,7 @@ func (w *Writer) PutImage(ctx context.Context, src Source, opt PutOptions) (*Ima
 	p := &put{w: w, src: src, size: size, data: src.Data(), opt: opt, image: &Image{
 		r: w.r, branches: make([][]leaf, object.BranchCount(size)),
 	}}
+	p.referred = w.referredBy(opt)
 	p.lender, _ = src.(Lender) // optional: reading is only slower
 	if p.tracked, _ = src.(Tracked); p.tracked != nil {
 		p.changed = p.tracked.Changed()
@@ -134,6 +144,8 @@ type put struct {
 	data    extent.Set
 	changed extent.Set // empty if tracked is nil
 	opt     PutOptions
+
+	referred []referredFile // in the order of preference
 
 	// image belongs to this put until PutImage returns it. The worker of a leaf sets the leaf;
 	// open is guarded by mu.

@@ -55,6 +55,10 @@ func (r *Repository) Refresh(ctx context.Context) error {
 	}
 	err = r.Packs.Trailers(ctx, fresh, func(_ int, id pack.ID, t *pack.Trailer, err error) error {
 		switch {
+		case err == nil && t.Reference != nil:
+			r.index.Add(id, nil)
+			r.references.add(id, t.Reference)
+			return nil
 		case err == nil:
 			r.room.learn(r.index, id, t.Objects)
 			return nil

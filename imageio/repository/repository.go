@@ -41,6 +41,7 @@ import (
 	"runtime"
 	"time"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/catalog"
 	"fermata/imageio/damage"
 	"fermata/imageio/durable"
@@ -71,6 +72,11 @@ type Config struct {
 	// IndexBytes bounds the memory of the deduplication index. If the objects of a pack do
 	// not fit, new checkpoints store them again. 0: no bound.
 	IndexBytes int64
+	// IndexLent, unless nil, returns how much of IndexBytes is used for other things at present.
+	IndexLent func() int64
+
+	// Bases opens base images outside the repository. Default: a basefile.Local.
+	Bases basefile.Finder
 
 	// Patience is how long to retry file operations after errors that may pass, for example
 	// while one server of the file system takes over from another. vfs.Retrying lists those
@@ -138,6 +144,9 @@ func (c *Config) applyDefaults() {
 	if c.Workers == 0 {
 		c.Workers = runtime.GOMAXPROCS(0)
 	}
+	if c.Bases == nil {
+		c.Bases = &basefile.Local{}
+	}
 	if c.Random == nil {
 		c.Random = rand.Reader
 	}
@@ -188,6 +197,8 @@ type Repository struct {
 	index *index.Index // objects that writers need not store again; see Refresh
 	room  *indexRoom   // limits the memory of index
 	seed  maphash.Seed // immutable; secret of the fingerprints in Images
+
+	references *referencePacks
 }
 
 // prepare returns a repository that has been neither created nor opened yet.
@@ -197,6 +208,7 @@ func prepare(cfg Config) (*Repository, error) {
 		return nil, err
 	}
 	r := &Repository{cfg: cfg, bounds: &vfs.Bounds{}, index: index.New(), room: newIndexRoom(cfg.IndexBytes), seed: maphash.MakeSeed()}
+	r.references, r.room.lent = &referencePacks{}, cfg.IndexLent
 	r.lookIn(&durable.Dir{FS: cfg.retrying(context.Background(), cfg.FS), Path: cfg.Dir, Names: durable.NewNames(cfg.Random)})
 	return r, nil
 }
@@ -204,7 +216,7 @@ func prepare(cfg Config) (*Repository, error) {
 // lookIn makes the repository use files for everything that it reads and writes.
 func (r *Repository) lookIn(files *durable.Dir) {
 	r.files = files
-	r.Packs = packstore.New(files, r.id, r.cfg.Workers)
+	r.Packs = packstore.New(files, r.id, r.cfg.Workers, r.cfg.Bases)
 	r.Catalog = catalog.New(files, r.Packs)
 }
 

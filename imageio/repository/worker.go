@@ -19,6 +19,7 @@ type worker struct {
 	children   [object.Fanout]object.ID // of the current leaf
 	batch      pageBatch
 	printing   bool                // whether the current leaf gets a fingerprint
+	referred   []referredFile      // to which pages of the current leaf may refer
 	chunks     []chunk             // loaded parts of the current leaf
 	staged     [][]byte            // pages of the current batch, padded to full length
 	used       map[uint32]struct{} // ordinals of finalised packs that hold objects of this round
@@ -116,7 +117,7 @@ func (w *Writer) putPages(wk *worker, pages [][]byte, ids []object.ID) (fresh in
 				ids[i] = object.ID{}
 				continue
 			}
-			if !w.take(wk, ids[i], b.run) {
+			if w.refer(wk, ids[i]) || !w.take(wk, ids[i], b.run) {
 				continue
 			}
 			kept = append(kept, staged...) // in place, unless an earlier page was dropped

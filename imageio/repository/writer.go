@@ -36,6 +36,8 @@ type Writer struct {
 	encoder *pack.Encoder
 	pending *pendingSet
 
+	referred []referredFile // see Refer
+
 	// workers holds the idle workers. A goroutine that takes one owns it until it puts the
 	// worker back.
 	workers chan *worker
@@ -134,6 +136,9 @@ func (w *Writer) finish(ctx context.Context) (Result, error) {
 		}
 	}
 	if err := ctx.Err(); err != nil {
+		return Result{}, err
+	}
+	if err := w.storeReferences(); err != nil {
 		return Result{}, err
 	}
 	w.mu.Lock()

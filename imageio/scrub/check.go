@@ -61,7 +61,9 @@ type CheckReport struct {
 	ReadPacks   int    // packs of which every byte was read
 	Bytes       uint64 // uncompressed data that was read and found intact
 	Damage      []CheckDamage
-	Unrecorded  string // see VerifyReport
+	Unrecorded  string   // see VerifyReport
+	Unverified  []string // see VerifyReport
+	BaseChanged bool     // see VerifyReport
 }
 
 // CheckDamage is a damaged pack, run or object, and the checkpoints that it affects.
@@ -119,9 +121,10 @@ func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*ch
 	if opt.Progress != nil {
 		opt.Progress(len(all), len(all))
 	}
+	c.report.Unverified, c.report.BaseChanged = c.known.unverified()
 	for id, s := range c.known {
 		c.report.Packs++
-		if opt.reads(id) && s.err == nil {
+		if opt.reads(id) && s.err == nil && s.base == nil {
 			c.report.ReadPacks++
 		}
 		c.report.Bytes += s.bytes

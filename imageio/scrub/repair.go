@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/catalog"
 	"fermata/imageio/compact"
 	"fermata/imageio/damage"
@@ -76,6 +77,9 @@ func repair(ctx context.Context, r *repository.Repository, report *RepairReport,
 			continue
 		}
 		ok, err := m.mend(ctx, before, id)
+		if errors.Is(err, basefile.ErrUnusable) {
+			continue // the only other copy of a page is in a file that this machine lacks
+		}
 		if err != nil {
 			return err
 		}
@@ -186,9 +190,13 @@ func (m *mending) planOne(ctx context.Context, man *manifest.Manifest) error {
 			return err
 		}
 	}
+	var mayRefer bool // whether the image that is being walked may depend on files
 	need := func(kind object.Kind, id object.ID) {
-		_, there := own.Index.Lookup(id)
-		_, found := m.healthy.Index.Lookup(id)
+		at, there := own.Index.Lookup(id)
+		best, found := m.healthy.Index.Lookup(id)
+		if there && own.FileOf(at.Pack) != nil { // a stored page must not become a reference
+			there = mayRefer && (!found || m.healthy.FileOf(best.Pack) != nil)
+		}
 		for _, p := range sick {
 			// If no trailer lists the object, each of the damaged packs may have held it.
 			if _, here := contents[p].Index.Lookup(id); here || !there {
@@ -197,7 +205,8 @@ func (m *mending) planOne(ctx context.Context, man *manifest.Manifest) error {
 			}
 		}
 	}
-	return tree.EachRef(man, func(_ *manifest.Guest, ref object.Ref) error {
+	return tree.EachRef(man, func(g *manifest.Guest, ref object.Ref) error {
+		mayRefer = !slices.ContainsFunc(g.Objects, func(o manifest.Object) bool { return o.ID == ref.ID && !o.Kind.MayRefer() })
 		need(object.KindRoot, ref.ID)
 		err := m.healthy.EachObject(ctx, ref, tree.Traversal{Want: func(kind object.Kind, id object.ID) bool {
 			need(kind, id)

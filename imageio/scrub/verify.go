@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/catalog"
 	"fermata/imageio/damage"
 	"fermata/imageio/manifest"
@@ -38,6 +39,10 @@ type VerifyReport struct {
 	// Unrecorded says why the damage could not be recorded in the repository, for example
 	// because the file system is full or read-only. Empty: it was recorded.
 	Unrecorded string
+	// Unverified has a line for each base image outside the repository whose pages this machine
+	// cannot verify, with the reason. That is not damage: other machines may have the file.
+	Unverified  []string
+	BaseChanged bool // one of those files is there, but has other content
 }
 
 // Verify reads every byte of the packs of a checkpoint, and walks the images of its guests.
@@ -61,6 +66,7 @@ func Verify(ctx context.Context, r *repository.Repository, m *manifest.Manifest,
 	if err != nil {
 		return report, fmt.Errorf("verify %s@%d: %w", m.Cluster, m.Epoch, err)
 	}
+	report.Unverified, report.BaseChanged = known.unverified()
 	err = r.RecordDamage(ctx, m.Round(), costly(report.Damage), true)
 	if len(report.Damage) > 0 {
 		err = errors.Join(err, spread(ctx, r, m, known))
@@ -85,6 +91,36 @@ type scan struct {
 	err   error    // why the pack cannot be read at all
 	bad   []badRun // runs with damage
 	bytes uint64   // uncompressed data that is intact
+
+	base *unusableBase // of a reference pack, or nil
+}
+
+// unusableBase says why pages of a base image could not be verified.
+type unusableBase struct {
+	file   basefile.File
+	reason error
+}
+
+// unusable returns why a scan could not use a base image, or nil.
+func (s scans) unusable(file basefile.File) *unusableBase {
+	for _, found := range s {
+		if found.base != nil && found.base.file == file {
+			return found.base
+		}
+	}
+	return nil
+}
+
+// unverified returns the reasons for all unusable base images, sorted.
+func (s scans) unverified() (reasons []string, changed bool) {
+	for _, found := range s {
+		if found.base != nil {
+			reasons = append(reasons, found.base.reason.Error())
+			changed = changed || errors.Is(found.base.reason, basefile.ErrChanged)
+		}
+	}
+	slices.Sort(reasons)
+	return slices.Compact(reasons), changed
 }
 
 // verifyWith verifies a checkpoint. It reads all data of the packs for which read returns
@@ -244,6 +280,9 @@ func (v *verify) scan(ctx context.Context, id pack.ID) (*scan, error) {
 	if !v.read(id) {
 		return &scan{}, nil
 	}
+	if t.Reference != nil {
+		return v.scanBase(ctx, t)
+	}
 	all := make([]badRun, len(t.Runs))
 	g, gctx := errgroup.WithContext(ctx)
 	g.SetLimit(v.r.Config().Workers)
@@ -269,6 +308,18 @@ func (v *verify) scan(ctx context.Context, id pack.ID) (*scan, error) {
 		}
 	}
 	return found, nil
+}
+
+// scanBase verifies the pages that a reference pack lists.
+func (v *verify) scanBase(ctx context.Context, t *pack.Trailer) (*scan, error) {
+	if base := v.scans.unusable(t.Reference.File); base != nil {
+		return &scan{base: base}, nil // do not wait for a file system that hangs again
+	}
+	err := v.rd.VerifyBase(ctx, t)
+	if errors.Is(err, basefile.ErrUnusable) {
+		return &scan{base: &unusableBase{t.Reference.File, err}}, nil
+	}
+	return &scan{bytes: uint64(len(t.Reference.Part.IDs)) * object.PageBytes}, err
 }
 
 // openWhole opens a pack and also checks its header, which readers ignore.

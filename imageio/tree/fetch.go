@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
 	"fermata/imageio/index"
 	"fermata/imageio/object"
@@ -20,11 +21,12 @@ import (
 
 // Want is a request for one object.
 type Want struct {
-	ID    object.ID
-	Kind  object.Kind
-	Loc   index.Location
-	Tag   int64 // for the caller's own use
-	tried int   // number of copies already tried, besides the first; see spares
+	ID     object.ID
+	Kind   object.Kind
+	Loc    index.Location
+	Tag    int64 // for the caller's own use
+	search bool  // search for a base image that holds it; the same for all wants of a Fetch
+	tried  int   // number of copies already tried, besides the first; see spares
 }
 
 // Place returns the location of the object as one number, which no other object of the
@@ -84,7 +86,8 @@ func (rd *Reader) Fetch(ctx context.Context, wants []Want, deliver func(run []by
 // fetcher is the state of one goroutine of Fetch, with the buffers that it reuses.
 type fetcher struct {
 	rd      *Reader
-	file    vfs.File // open pack, the one with this ordinal; nil: none
+	file    vfs.File         // open pack, the one with this ordinal; nil: none
+	base    *basefile.Reader // takes the place of file for a reference pack
 	ordinal uint32
 	stored  []byte
 	raw     []byte
@@ -132,6 +135,9 @@ func (s *Sums) Wrong() []object.ID {
 }
 
 func (f *fetcher) run(ctx context.Context, batch []Want, deliver func(run []byte, batch []Want) error) error {
+	if file := f.rd.FileOf(batch[0].Loc.Pack); file != nil {
+		return f.referredRun(ctx, *file, batch, deliver)
+	}
 	loc := batch[0].Loc
 	raw, err := f.read(loc.Pack, loc.Run)
 	var moved *packstore.MovedError
@@ -215,13 +221,18 @@ func (rd *Reader) movedTo(ctx context.Context, to pack.ID) (map[object.ID]index.
 	return places, nil
 }
 
+func locationOf(ordinal uint32, o pack.Object) index.Location {
+	return index.Location{Pack: ordinal, Run: o.Run, Offset: o.Offset, Length: o.Length}
+}
+
 // eachPlace calls visit with the location of each of the reader's objects in a pack, and with
 // its location in the index. The reader need not know the pack.
 func (rd *Reader) eachPlace(id pack.ID, t *pack.Trailer, visit func(o object.ID, here, first index.Location)) {
-	ordinal := rd.add(id, t.Runs, nil)
-	for _, o := range rd.wanted(id, t.Objects) {
+	runs, objects := t.Contents()
+	ordinal := rd.add(id, t.Reference, runs, nil)
+	for _, o := range rd.wanted(id, objects) {
 		if first, known := rd.Index.Lookup(o.ID); known {
-			visit(o.ID, index.Location{Pack: ordinal, Run: o.Run, Offset: o.Offset, Length: o.Length}, first)
+			visit(o.ID, locationOf(ordinal, o), first)
 		}
 	}
 }
@@ -254,6 +265,10 @@ func (f *fetcher) read(ordinal, run uint32) ([]byte, error) {
 }
 
 func (f *fetcher) close() {
+	if f.base != nil {
+		f.base.Close()
+		f.base = nil
+	}
 	if f.file != nil {
 		_ = f.file.Close() // opened for reading: nothing can be lost
 		f.file = nil

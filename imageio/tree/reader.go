@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
 	"fermata/imageio/frame"
 	"fermata/imageio/index"
@@ -22,7 +23,8 @@ import (
 
 // Reader reads objects from a given set of packs. It keeps no file open between calls. If
 // several packs hold an object, it reads the copy in the pack with the lowest ID, and falls
-// back to the others if that copy is unreadable or wrong.
+// back to the others if that copy is unreadable or wrong. It prefers a stored copy to one in a
+// base image.
 //
 // Concurrency: all methods may be called from any goroutine. Do not change the fields after
 // the first call.
@@ -43,8 +45,9 @@ type Reader struct {
 	want    func(pack.ID, *pack.Object) bool // immutable; selects the objects in Index; nil: all
 	decoder *pack.Decoder
 
-	mu   sync.Mutex
-	runs [][]pack.Run // guarded by mu; by ordinal of the pack in Index
+	mu    sync.Mutex
+	runs  [][]pack.Run              // guarded by mu; by ordinal of the pack in Index
+	files map[uint32]*basefile.File // guarded by mu; of reference packs, by ordinal
 
 	loading *semaphore.Weighted                      // of weight 1; held while trailers are read again
 	moved   map[pack.ID]map[object.ID]index.Location // guarded by loading; see movedTo
@@ -81,6 +84,7 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 	slices.SortFunc(ids, func(a, b pack.ID) int { return bytes.Compare(a[:], b[:]) })
 	ids = slices.Compact(ids)
 	rd := &Reader{store: store, Packs: ids, want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
+		files:   map[uint32]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
 	var mu sync.Mutex // guards rd.Failed
 	if want == nil {
@@ -100,7 +104,8 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 			rd.Failed[ids[i]] = err
 			return nil
 		}
-		rd.add(id, t.Runs, rd.wanted(id, t.Objects))
+		runs, objects := t.Contents()
+		rd.add(id, t.Reference, runs, rd.wanted(id, objects))
 		return nil
 	})
 	if err != nil {
@@ -116,7 +121,10 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 
 // add makes the runs of a pack readable, and its objects known. It returns the ordinal of the
 // pack. Adding a pack again, because several packs have moved to it, changes nothing.
-func (rd *Reader) add(id pack.ID, runs []pack.Run, objects []pack.Object) uint32 {
+func (rd *Reader) add(id pack.ID, ref *pack.Reference, runs []pack.Run, objects []pack.Object) uint32 {
+	if ref != nil {
+		rd.Index.PutLast(id)
+	}
 	ordinal := rd.Index.Add(id, objects)
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
@@ -124,6 +132,10 @@ func (rd *Reader) add(id pack.ID, runs []pack.Run, objects []pack.Object) uint32
 		rd.runs = append(rd.runs, nil)
 	}
 	rd.runs[ordinal] = runs
+	if ref != nil {
+		file := ref.File // a copy, which does not keep the pages of ref in memory
+		rd.files[ordinal] = &file
+	}
 	return ordinal
 }
 

@@ -83,6 +83,8 @@ func (rd *Reader) findSpares(ctx context.Context) (map[object.ID][]index.Locatio
 	copies := map[object.ID][]index.Location{} // guarded by mu
 	err := rd.store.Trailers(ctx, rd.Packs, func(_ int, id pack.ID, t *pack.Trailer, err error) error {
 		switch {
+		case err == nil && t.Reference != nil && rd.Lost != nil:
+			return nil // which objects are lost must not depend on the files of this machine
 		case err == nil:
 		case rd.mayBeIntact(err):
 			return err

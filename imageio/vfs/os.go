@@ -185,3 +185,12 @@ func sameDir(oldName, newName string) error {
 	}
 	return nil
 }
+
+// OpenFD calls open(2) until no signal interrupts it, which happens on FUSE despite SA_RESTART.
+func OpenFD(path string, flags int) (int, error) {
+	for {
+		if fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0); !errors.Is(err, unix.EINTR) {
+			return fd, err
+		}
+	}
+}
