@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fermata/experiments/guests"
+	"fermata/experiments/peer"
 )
 
 // While they are checkpointed, the guests rewrite a region of memory, at a rate that an emulated
@@ -37,12 +38,6 @@ const (
 	idleSize      = mib
 	idleRate      = 0.001 // MiB/s
 	idleHeartbeat = time.Second
-)
-
-const (
-	accel   = "tcg"
-	machine = "pc-q35-7.2"
-	cpu     = "qemu64"
 )
 
 // guest describes the guest that all methods boot for one size.
@@ -90,7 +85,7 @@ const clusterName = "pause"
 func (g guest) specification() []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "name: %s\nnetworks:\n  - name: lan\n", clusterName)
-	fmt.Fprintf(&b, "defaults:\n  accel: %s\n  machine: %s\n  cpu: %s\n  memory: %s\n  vcpus: 1\n", accel, machine, cpu, g.memory)
+	fmt.Fprintf(&b, "defaults:\n  accel: %s\n  machine: %s\n  cpu: %s\n  memory: %s\n  vcpus: 1\n", peer.Accel, peer.Machine, peer.CPU, g.memory)
 	fmt.Fprintf(&b, "  kernel: %s\n  initrd: %s\n", g.kernel, g.initrd)
 	fmt.Fprintf(&b, "guests:\n  - name: %s\n    cmdline: %q\n    nics:\n      - network: lan\n", guests.Name(1), g.cmdline)
 	// Copying 4 GiB during the pause may take longer than the usual budget.

@@ -25,6 +25,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/peer"
 	"fermata/experiments/result"
 )
 
@@ -69,7 +70,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	fs.StringVar(&o.fermata, "fermata", "", "fermata `binary`; by default, it is built from this tree")
 	fs.StringVar(&o.newer, "qemu-newer", "", fmt.Sprintf("newer QEMU `binary` for an additional comparison, or %q; by default %s if it exists", noNewer, newerQEMU))
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
-	fs.StringVar(&o.scratch, "dir", ramDir, "`directory` for all files; the speed of its file system affects the result")
+	fs.StringVar(&o.scratch, "dir", peer.RAMDir, "`directory` for all files; the speed of its file system affects the result")
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		given := map[string]bool{}
@@ -129,11 +130,11 @@ func (o options) room() error {
 	// Memory for a guest, an image of it, and a copy during its pause.
 	need := 3*most + spareMemory
 	var fs unix.Statfs_t
-	if err := unix.Statfs(ramDir, &fs); err != nil {
-		return fmt.Errorf("read free space of %s: %w", ramDir, err)
+	if err := unix.Statfs(peer.RAMDir, &fs); err != nil {
+		return fmt.Errorf("read free space of %s: %w", peer.RAMDir, err)
 	}
 	if free := size(fs.Bavail * uint64(fs.Bsize)); free < need {
-		return result.Missing{fmt.Sprintf("%d MiB of free space on %s for a guest of %s (it has %d MiB)", need/mib, ramDir, most, free/mib)}
+		return result.Missing{fmt.Sprintf("%d MiB of free space on %s for a guest of %s (it has %d MiB)", need/mib, peer.RAMDir, most, free/mib)}
 	}
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {
@@ -254,9 +255,9 @@ func askQEMU(ctx context.Context, program string) (emulator, error) {
 // subjects returns the methods to compare. Guests for background-snapshot get anonymous memory,
 // with which this method is fastest.
 func (x *experiment) subjects() []subject {
-	peer := func(name string, e emulator, ram ramKind, take takeFunc) subject {
+	plain := func(name string, e emulator, ram peer.RAM, take takeFunc) subject {
 		return subject{name: name, trial: func(ctx context.Context, g guest, n int) ([]taken, error) {
-			return x.peerTrial(ctx, e, g, ram, n, take)
+			return x.peerTrial(ctx, name, e, g, ram, n, take)
 		}}
 	}
 	fermata := func(name string, ways []way) subject {
@@ -265,11 +266,11 @@ func (x *experiment) subjects() []subject {
 		}}
 	}
 	all := []subject{
-		peer(stopAndCopy, x.qemu, sharedRAM, takeByStopAndCopy),
-		peer(background, x.qemu, anonymousRAM, takeInBackground(background)),
+		plain(stopAndCopy, x.qemu, peer.SharedRAM, (*peer.Guest).StopAndCopy),
+		plain(background, x.qemu, peer.AnonymousRAM, (*peer.Guest).BackgroundSnapshot),
 	}
 	if x.newer.program != "" {
-		all = append(all, peer(backgroundNewer, x.newer, anonymousRAM, takeInBackground(backgroundNewer)))
+		all = append(all, plain(backgroundNewer, x.newer, peer.AnonymousRAM, (*peer.Guest).BackgroundSnapshot))
 	}
 	all = append(all, fermata("fermata", x.can.busyWays()))
 	if x.can.modes {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fermata/experiments/labrun"
+	"fermata/experiments/peer"
 	"fermata/experiments/result"
 )
 
@@ -65,7 +66,7 @@ func TestRun_SaysWhatIsMissingInOneLine(t *testing.T) {
 }
 
 func TestRun_RefusesWithoutRoom(t *testing.T) {
-	if _, err := os.Stat(ramDir); err != nil {
+	if _, err := os.Stat(peer.RAMDir); err != nil {
 		t.Skip(err)
 	}
 	o := options{sizes: []size{256 * mib, 1 << 60}}

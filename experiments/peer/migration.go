@@ -1,4 +1,4 @@
-package main
+package peer
 
 import (
 	"context"
@@ -21,10 +21,19 @@ const (
 	migrationPoll = 50 * time.Millisecond
 )
 
-// takeByStopAndCopy takes a checkpoint as a user of plain QEMU does: stop, migrate to a file,
-// cont.
-func takeByStopAndCopy(ctx context.Context, p *peer, image string) (taken, error) {
-	t := taken{method: stopAndCopy, pauseFrom: "host clock, from before stop to the answer of cont"}
+// Taken holds the measurements of one checkpoint.
+type Taken struct {
+	Pause        time.Duration
+	PauseFrom    string        // how it was measured
+	Durable      time.Duration // from the first command until the file is synced
+	NonZeroBytes uint64
+	StoredBytes  uint64
+}
+
+// StopAndCopy takes a checkpoint as a user of plain QEMU does: stop, migrate to a file,
+// cont. It creates the directory of the file image.
+func (p *Guest) StopAndCopy(ctx context.Context, image string) (Taken, error) {
+	t := Taken{PauseFrom: "host clock, from before stop to the answer of cont"}
 	m, err := p.prepare(ctx, image, false)
 	if err != nil {
 		return t, err
@@ -41,13 +50,13 @@ func takeByStopAndCopy(ctx context.Context, p *peer, image string) (taken, error
 	if err := p.resume(ctx); err != nil {
 		return t, err
 	}
-	t.pause = time.Since(begun)
+	t.Pause = time.Since(begun)
 	return t, m.persist(ctx, begun, &t)
 }
 
 // resume continues a guest after a migration. QEMU refuses that for a moment after it has
 // reported the end of the migration, so resume waits.
-func (p *peer) resume(ctx context.Context) error {
+func (p *Guest) resume(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, migrationBudget, errors.New("QEMU did not leave the migration after it had reported its end"))
 	defer cancel()
 	for {
@@ -61,17 +70,10 @@ func (p *peer) resume(ctx context.Context) error {
 	}
 }
 
-// takeInBackground returns a function that takes checkpoints with background-snapshot. QEMU
-// write-protects the guest's memory and writes it to a file while the guest runs. It also stops
-// and resumes the guest. method is the name of the method in the result.
-func takeInBackground(method string) takeFunc {
-	return func(ctx context.Context, p *peer, image string) (taken, error) {
-		return p.snapshot(ctx, method, image)
-	}
-}
-
-func (p *peer) snapshot(ctx context.Context, method, image string) (taken, error) {
-	t := taken{method: method, pauseFrom: "QEMU's events STOP and RESUME"}
+// BackgroundSnapshot takes a checkpoint with the capability of that name. QEMU write-protects the
+// guest's memory and writes it to a file while the guest runs. It also stops and resumes the guest.
+func (p *Guest) BackgroundSnapshot(ctx context.Context, image string) (Taken, error) {
+	t := Taken{PauseFrom: "QEMU's events STOP and RESUME"}
 	m, err := p.prepare(ctx, image, true)
 	if err != nil {
 		return t, err
@@ -84,33 +86,30 @@ func (p *peer) snapshot(ctx context.Context, method, image string) (taken, error
 		return t, err
 	}
 	stop, resume := events["STOP"], events["RESUME"]
-	t.pause = resume.Sub(stop)
+	t.Pause = resume.Sub(stop)
 	if stop.IsZero() || resume.IsZero() { // QEMU 7.2 sometimes omits one of them
 		progress, err := p.progress(ctx)
 		if err != nil {
 			return t, err
 		}
-		t.pause, t.pauseFrom = time.Duration(progress.Downtime)*time.Millisecond, "QEMU's downtime, whole milliseconds"
+		t.Pause, t.PauseFrom = time.Duration(progress.Downtime)*time.Millisecond, "QEMU's downtime, whole milliseconds"
 	}
-	if t.pause <= 0 {
-		return t, fmt.Errorf("QEMU reports no pause: events %v, downtime %s", events, t.pause)
+	if t.Pause <= 0 {
+		return t, fmt.Errorf("QEMU reports no pause: events %v, downtime %s", events, t.Pause)
 	}
 	return t, m.persist(ctx, begun, &t)
 }
 
 // migration is a migration of a peer's guest to a file.
 type migration struct {
-	peer   *peer
+	peer   *Guest
 	image  string   // path of the file, the only one in its directory
 	closed *os.File // inotify descriptor, which becomes readable when the image has been closed
 }
 
 // prepare does all work for a migration that is not part of the measured time.
-func (p *peer) prepare(ctx context.Context, image string, inBackground bool) (_ *migration, err error) {
-	capabilities := []map[string]any{{"capability": "events", "state": true}}
-	if inBackground {
-		capabilities = append(capabilities, map[string]any{"capability": "background-snapshot", "state": true})
-	}
+func (p *Guest) prepare(ctx context.Context, image string, inBackground bool) (_ *migration, err error) {
+	capabilities := []map[string]any{{"capability": "events", "state": true}, {"capability": "background-snapshot", "state": inBackground}}
 	if err := p.monitor.Execute(ctx, "migrate-set-capabilities", map[string]any{"capabilities": capabilities}, nil); err != nil {
 		return nil, err
 	}
@@ -221,7 +220,7 @@ type migrationProgress struct {
 	} `json:"ram"`
 }
 
-func (p *peer) progress(ctx context.Context) (migrationProgress, error) {
+func (p *Guest) progress(ctx context.Context) (migrationProgress, error) {
 	var progress migrationProgress
 	err := p.monitor.Execute(ctx, "query-migrate", nil, &progress)
 	return progress, err
@@ -229,7 +228,7 @@ func (p *peer) progress(ctx context.Context) (migrationProgress, error) {
 
 // persist waits until the image is complete and syncs it. It adds the time since begun and the
 // sizes to t.
-func (m *migration) persist(ctx context.Context, begun time.Time, t *taken) error {
+func (m *migration) persist(ctx context.Context, begun time.Time, t *Taken) error {
 	stop := context.AfterFunc(ctx, func() { _ = m.closed.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if _, err := m.closed.Read(make([]byte, unix.SizeofInotifyEvent+unix.NAME_MAX+1)); err != nil {
@@ -243,7 +242,7 @@ func (m *migration) persist(ctx context.Context, begun time.Time, t *taken) erro
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("sync the image: %w", err)
 	}
-	t.durable = time.Since(begun)
+	t.Durable = time.Since(begun)
 	fi, err := f.Stat()
 	if err != nil {
 		return fmt.Errorf("read the size of the image: %w", err)
@@ -259,6 +258,6 @@ func (m *migration) persist(ctx context.Context, begun time.Time, t *taken) erro
 	if !state.Running {
 		return fmt.Errorf("the guest is %s after its checkpoint, want it running", state.Status)
 	}
-	t.storedBytes, t.nonZeroBytes = uint64(fi.Size()), progress.RAM.NormalBytes
+	t.StoredBytes, t.NonZeroBytes = uint64(fi.Size()), progress.RAM.NormalBytes
 	return nil
 }
