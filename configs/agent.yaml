@@ -38,6 +38,9 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # The agent stores a checkpoint more slowly while guests wait for processors. Without this pacing,
 # checkpoints are durable sooner, but guests answer more slowly meanwhile.
 # no_pacing: true
+# If a base image outside the repository (path:) contains a page of memory or of a disk, a checkpoint
+# only refers to that page. Without references, it stores the page. See docs/disks.md.
+# no_references: true
 
 # Directories with the files of this node that a specification may use: kernels, RAM disks,
 # disk images and their backing files, and the QMP sockets of guests to adopt. Anybody who

@@ -29,6 +29,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
+	"fermata/imageio/basefile"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/guest"
@@ -101,7 +102,6 @@ func (a *Agent) assemble(p parts) {
 		Node: a.cfg.Name, StateDir: a.cfg.StateDir, MemoryDir: a.cfg.MemoryDir, MemoryBytes: a.cfg.MemoryBytes,
 		Journal: p.journal, Log: a.log, Tell: a.tell,
 	})
-	a.storage = storage.New(storage.Config{Node: a.cfg.Name, Repository: a.cfg.Repository, Key: a.cfg.RepositoryKey, Log: a.log})
 	a.wire = &wire.Wire{
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
 		Plane:  p.plane, Process: p.process,
@@ -113,6 +113,10 @@ func (a *Agent) assemble(p parts) {
 	}
 	files := hostfile.NewFiles(rules, hostfile.AnswerBudget)
 	images := hostfile.NewImages(files, p.journal, background.Beside)
+	a.limitTables(images.Tables())
+	repo := a.cfg.Repository
+	repo.Bases, repo.IndexLent = images, images.Tables().Bytes
+	a.storage = storage.New(storage.Config{Node: a.cfg.Name, Repository: repo, Key: a.cfg.RepositoryKey, Log: a.log})
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
@@ -122,6 +126,22 @@ func (a *Agent) assemble(p parts) {
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail,
 	})
+}
+
+// limitTables gives the hashes of base images their share of memory.
+func (a *Agent) limitTables(t *hostfile.Tables) {
+	t.Limit = a.cfg.tableBytes()
+	t.InUse = func() (files []basefile.File) {
+		for _, c := range a.host.Clusters() {
+			for _, g := range c.All() {
+				files = append(files, g.Bases.Files()...)
+			}
+		}
+		return files
+	}
+	t.Short = func(path string) {
+		a.log.Warn("no room for all hashes of a base image, so checkpoints store some of its pages; raise agent_mib", "path", path, "limit-bytes", t.Limit)
+	}
 }
 
 // Run recovers the guests of an earlier agent, then serves until ctx ends. Guests outlive it unless

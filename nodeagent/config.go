@@ -87,6 +87,9 @@ type Config struct {
 	// durable sooner, but guests answer more slowly meanwhile.
 	NoPacing bool
 
+	// NoReferences stores pages even if a base image outside the repository contains them.
+	NoReferences bool
+
 	// ConsoleBytes is how much console output of each guest is kept, and how much output of its
 	// QEMU. Older output is dropped. Default: 64 MiB.
 	ConsoleBytes int64

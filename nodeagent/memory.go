@@ -41,6 +41,14 @@ func (c *Config) frameBytes() int64 { return (c.AgentBytes - c.CaptureBytes) / 2
 // indexBytes returns the share of the index of stored pages.
 func (c *Config) indexBytes() int64 { return c.AgentBytes - c.CaptureBytes - c.frameBytes() }
 
+// tableBytes returns how much the hashes of base images may borrow from the share of the index.
+func (c *Config) tableBytes() int64 {
+	if c.NoReferences {
+		return 0
+	}
+	return c.indexBytes() / 2
+}
+
 // checkMemory refuses sizes that leave too little for frames and index.
 func (c *Config) checkMemory() error {
 	switch {

@@ -204,6 +204,7 @@ func (a *Archive) Verify(ctx context.Context, cluster string, epoch uint64, prog
 		return nil, err
 	}
 	out.Bytes, out.Unrecorded = report.Bytes, report.Unrecorded
+	out.Unverified, out.BaseChanged = report.Unverified, report.BaseChanged
 	for _, d := range report.Damage {
 		out.Damage = append(out.Damage, &api.Damage{Object: d.Object, Reason: d.Reason, Guests: d.Guests})
 	}

@@ -130,7 +130,8 @@ func placeFile(t *testing.T, path string, content []byte, modified time.Time) {
 func TestRestart_BaseImageWasReplaced(t *testing.T) {
 	r := newRig(t, 1)
 	r.app = recordingDisk()
-	base, original := filepath.Join(r.Dir, "base.raw"), filepath.Join(r.Dir, "original.raw")
+	dir := t.TempDir() // the node searches near the file, where other tests must have no copy
+	base, moved := filepath.Join(dir, "base.raw"), filepath.Join(dir, "moved.raw")
 	content := bytes.Repeat([]byte("base"), baseRecords*1024)
 	other := bytes.Clone(content)
 	other[len(other)/2]++
@@ -143,9 +144,6 @@ func TestRestart_BaseImageWasReplaced(t *testing.T) {
 	r.recording(2*baseRecords, bootBudget)
 	r.checkpoint()
 
-	if err := os.Link(base, original); err != nil {
-		t.Fatal(err)
-	}
 	placeFile(t, base, other, modified)
 	mismatch := func(args ...string) {
 		t.Helper()
@@ -164,9 +162,7 @@ func TestRestart_BaseImageWasReplaced(t *testing.T) {
 	mismatch("restart", r.cluster, "--dry-run")
 	mismatch("restart", r.cluster)
 
-	if err := os.Rename(original, base); err != nil {
-		t.Fatal(err)
-	}
+	placeFile(t, moved, content, modified)
 	r.must(nil, "restart", r.cluster, "--dry-run")
 	placeFile(t, base, content, time.Now()) // a new file with the original content
 	r.must(nil, "restart", r.cluster)

@@ -4,9 +4,14 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
+	"fermata/imageio/basefile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -21,11 +26,13 @@ type Images struct {
 	files   *Files
 	journal *journal.Journal
 	digests *digests
+	// scanning is held while scan reads a file. Restarts do not wait for it.
+	scanning *semaphore.Weighted
 }
 
 // NewImages returns an Images. pace runs the hashing of a piece of a file when processors are free.
 func NewImages(files *Files, j *journal.Journal, pace func(work func() error) error) *Images {
-	return &Images{files: files, journal: j, digests: newDigests(files, j, pace)}
+	return &Images{files: files, journal: j, digests: newDigests(files, j, pace), scanning: semaphore.NewWeighted(1)}
 }
 
 // Bases describes the base images of a guest's disks as they were when the guest was created.
@@ -50,13 +57,57 @@ func (b *Bases) Known() bool {
 	return b.files != nil
 }
 
+// Record returns the base images for the guest's journal record.
+func (b *Bases) Record() []journal.Base {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.files == nil {
+		return nil
+	}
+	return encodeBases(b.files)
+}
+
+// Files returns the base images, or nil if they have not been identified.
+func (b *Bases) Files() (files []basefile.File) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range b.files {
+		files = append(files, fileOf(f))
+	}
+	return files
+}
+
+// add adds the base images of a restored disk, with the paths that they have in chain.
+func (b *Bases) add(files []*api.BaseFile, chain *qemu.Image) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range files {
+		b.files = append(b.files, &api.BaseFile{Disk: f.Disk, Path: chain.Path, SizeBytes: f.SizeBytes, ModifiedUnixNs: f.ModifiedUnixNs, Sha256: f.Sha256})
+		chain = chain.Backing
+	}
+}
+
+// Learn identifies the base images of a guest and makes their tables, unless that has been done.
+func (m *Images) Learn(ctx context.Context, cluster string, guest *api.GuestSpec, bases *Bases) error {
+	if !bases.Known() {
+		if _, err := m.Below(ctx, cluster, guest.Name, guest.Disks, bases); err != nil {
+			return err
+		}
+	}
+	return m.scanAll(ctx, bases)
+}
+
 // identify returns the base images of disks with their digests, each disk's top image first. It
 // reads images whose digest is not stored. If then is not nil, it returns an error instead if a size
 // differs from then.
 func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*api.BaseFile) ([]*api.BaseFile, error) {
 	var files []*api.BaseFile
 	for _, d := range disks {
-		chain, err := m.files.OpenChain(ctx, d.Path, qemu.DiskFormat(d.Format))
+		var paths []string // of the files that QEMU uses; a copy elsewhere says nothing about them
+		for _, f := range ofDisk(d.Name, then) {
+			paths = append(paths, f.GetPath())
+		}
+		chain, err := m.files.openChainAt(ctx, d.Path, qemu.DiskFormat(d.Format), paths)
 		if err == nil && then != nil {
 			err = m.sameSizes(ctx, ofDisk(d.Name, then), chain, creation)
 		}
@@ -188,6 +239,9 @@ func sameBases(then, now []*api.BaseFile, since string) error {
 	if len(then) != len(now) {
 		return fault.New(fault.Mismatch, "the disks have %d base images, but had %d when %s", len(now), len(then), since)
 	}
+	// Disks may have been opened in any order.
+	byDisk := func(a, b *api.BaseFile) int { return strings.Compare(a.GetDisk(), b.GetDisk()) }
+	then, now = slices.SortedStableFunc(slices.Values(then), byDisk), slices.SortedStableFunc(slices.Values(now), byDisk)
 	for i, is := range now {
 		was := then[i]
 		if is.GetSizeBytes() != was.GetSizeBytes() || string(is.GetSha256()) != string(was.GetSha256()) {

@@ -19,12 +19,20 @@ import (
 //
 // On error it returns the images that it has opened, and the caller must close them too.
 func (f *Files) OpenChain(ctx context.Context, path string, format qemu.DiskFormat) (*qemu.Image, error) {
+	return f.openChainAt(ctx, path, format, nil)
+}
+
+// openChainAt is OpenChain for images that may have moved. actual replaces their paths, from the top.
+func (f *Files) openChainAt(ctx context.Context, path string, format qemu.DiskFormat, actual []string) (*qemu.Image, error) {
 	if path == "" {
 		return nil, nil
 	}
 	var top *qemu.Image
 	next := &top
 	for depth := 0; ; depth++ {
+		if depth < len(actual) {
+			path = actual[depth]
+		}
 		if depth > qemu.MaxBacking {
 			return top, fault.New(fault.Invalid, "%s: more than %d images in the chain of backing files", path, qemu.MaxBacking)
 		}

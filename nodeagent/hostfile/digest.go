@@ -3,12 +3,15 @@ package hostfile
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
+	"fermata/imageio/basefile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/fault"
 )
@@ -29,6 +32,22 @@ type digests struct {
 	reading *semaphore.Weighted           // of weight 1; held while a file is read
 	pace    func(work func() error) error // runs a piece of work when processors are free
 	settled time.Duration                 // settledAfter, except in tests
+
+	tables Tables
+	places sync.Map // from a digest in hexadecimal digits to the place where it was seen last
+}
+
+// place is a file with a known digest.
+type place struct {
+	journal.Digest
+	path string
+}
+
+// placeOf returns where the content of f was seen last.
+func (d *digests) placeOf(f basefile.File) (place, bool) {
+	found, _ := d.places.Load(hex.EncodeToString(f.SHA256[:]))
+	p, ok := found.(place)
+	return p, ok
 }
 
 func newDigests(files *Files, j *journal.Journal, pace func(func() error) error) *digests {
@@ -38,7 +57,12 @@ func newDigests(files *Files, j *journal.Journal, pace func(func() error) error)
 // of returns the digest and the metadata of an open file. It returns an error of class busy if the
 // file was written to meanwhile. It does not wait for the reading of other files if the digest is
 // stored.
-func (d *digests) of(ctx context.Context, f *os.File) (journal.Digest, error) {
+func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, failure error) {
+	defer func() {
+		if failure == nil {
+			d.places.Store(result.SHA256, place{result, f.Name()})
+		}
+	}()
 	if is, known, err := d.remembered(ctx, f); known || err != nil {
 		return is, err
 	}
@@ -84,16 +108,20 @@ func (d *digests) remembered(ctx context.Context, f *os.File) (is journal.Digest
 
 // read returns the SHA-256 of a file as hexadecimal digits.
 func (d *digests) read(ctx context.Context, f *os.File) (string, error) {
-	h := sha256.New()
-	// Only the hashing is paced. The pacer runs one piece of work at a time, so a read that hangs
-	// would delay the checkpoints of other clusters.
-	err := d.files.read(ctx, f, func(piece []byte) error {
-		return d.pace(func() error {
-			_, err := h.Write(piece)
-			return err
+	sum, err := d.tables.scan(f.Name(), func(add func([]byte)) ([sha256.Size]byte, error) {
+		h := sha256.New()
+		// Only the hashing is paced. The pacer runs one piece of work at a time, so a read that hangs
+		// would delay the checkpoints of other clusters.
+		err := d.files.read(ctx, f, func(piece []byte) error {
+			return d.pace(func() error {
+				add(piece)
+				_, err := h.Write(piece)
+				return err
+			})
 		})
+		return [sha256.Size]byte(h.Sum(nil)), err
 	})
-	return fmt.Sprintf("%x", h.Sum(nil)), err
+	return hex.EncodeToString(sum[:]), err
 }
 
 // stat returns a Digest with the metadata of a file, but without its SHA-256.

@@ -47,13 +47,17 @@ func NewFiles(rules Rules, limit time.Duration) *Files {
 
 // call runs an operation on the file at path. See vfs.Call.
 func call[T any](ctx context.Context, f *Files, what, path string, op func() (T, error), undo func(T)) (T, error) {
+	return vfs.Call(ctx, f.boundsOf(path), f.limit, what, path, op, undo)
+}
+
+func (f *Files) boundsOf(path string) *vfs.Bounds {
 	var nearest string
 	for _, dir := range f.rules.Allowed {
 		if len(dir) > len(nearest) && under(path, dir) {
 			nearest = dir
 		}
 	}
-	return vfs.Call(ctx, f.bounds[nearest], f.limit, what, path, op, undo)
+	return f.bounds[nearest]
 }
 
 // CheckSocket refuses a path that is not a socket below an allowed directory.

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/vfs"
 	"fermata/protocol/fault"
 )
 
@@ -37,7 +38,7 @@ func (r Rules) open(path string) (*os.File, error) {
 	// Open it through the descriptor, so that it is the file that was checked. Opening such a
 	// file has no side effects. os.Open would add a file on FUSE to Go's poller, and Close would then
 	// wait for a read that hangs.
-	fd, err := openFD(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY)
+	fd, err := vfs.OpenFD(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY)
 	if err != nil {
 		return nil, fault.Wrap(fault.Invalid, err, "open %s", path)
 	}
@@ -61,7 +62,7 @@ func (r Rules) checkSocket(path string) error {
 // such a descriptor has no side effects on devices and does not block on pipes. find follows
 // symbolic links and checks their target.
 func (r Rules) find(path string) (*os.File, error) {
-	fd, err := openFD(path, unix.O_PATH)
+	fd, err := vfs.OpenFD(path, unix.O_PATH)
 	if err != nil {
 		// Do not reveal whether a file outside the allowed directories exists.
 		if !within(filepath.Clean(path), r.Allowed) {
@@ -125,13 +126,4 @@ func wantType(f *os.File, path, what string, want ...uint32) error {
 		return fault.New(fault.Invalid, "%s is not %s", path, what)
 	}
 	return nil
-}
-
-// openFD calls open(2) until no signal interrupts it, which happens on FUSE despite SA_RESTART.
-func openFD(path string, flags int) (int, error) {
-	for {
-		if fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0); !errors.Is(err, unix.EINTR) {
-			return fd, err
-		}
-	}
 }

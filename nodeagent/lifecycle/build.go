@@ -68,7 +68,7 @@ func (b *builder) make(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	rec.Created, rec.Lacked = true, g.Lacked
+	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()
 	if err := k.Host.Journal.PutGuest(rec); err != nil {
 		return err
 	}

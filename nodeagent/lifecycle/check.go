@@ -175,10 +175,7 @@ func (c *guestCheck) bootFiles(ctx context.Context) error {
 func (c *guestCheck) disks(ctx context.Context) error {
 	var errs []error
 	for _, d := range c.spec.Disks {
-		chain, err := c.keeper.Files.OpenChain(ctx, d.Path, qemu.DiskFormat(d.Format))
-		if err == nil {
-			err = c.keeper.Images.Check(ctx, c.image, d.Name, chain)
-		}
+		chain, err := c.keeper.Images.OpenDisk(ctx, c.image, d, nil)
 		if err == nil && !d.ReadOnly {
 			err = c.overlay(ctx, d, chain)
 		}
@@ -326,7 +323,7 @@ func checkObject(ctx context.Context, reader *repository.Reader, o *api.ImageObj
 		return 0, err
 	}
 	done(ref.Size)
-	return nonZero, nil
+	return nonZero, reader.CheckBases(ctx, ref)
 }
 
 // counter counts and discards the bytes that are written to it.

@@ -35,10 +35,7 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	if spec.Image != "" {
 		return qemu.Disk{}, fault.New(fault.Invalid, "this agent cannot use base images in the repository; give a path")
 	}
-	base, err := b.keeper.Files.OpenChain(ctx, spec.Path, qemu.DiskFormat(spec.Format))
-	if err == nil {
-		err = b.keeper.Images.Check(ctx, b.image, spec.Name, base)
-	}
+	base, err := b.keeper.Images.OpenDisk(ctx, b.image, spec, &b.guest.Bases)
 	if err != nil {
 		return qemu.Disk{Backing: base}, err
 	}

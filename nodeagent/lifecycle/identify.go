@@ -18,15 +18,15 @@ func (k *Keeper) identifyLater(g *guest.Guest) {
 	}
 }
 
-// Identify reads the disk images of queued guests, to recognise them by their content later, until
-// ctx ends.
+// Identify reads the disk images of queued guests, to recognise them by their content later and to
+// know their pages, until ctx ends.
 func (k *Keeper) Identify(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case g := <-k.unidentified:
-			_, err := k.Images.Below(ctx, g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases)
+			err := k.Images.Learn(ctx, g.Cluster, g.Spec, &g.Bases)
 			if _, gone := k.Host.Find(g.Cluster, g.Spec.Name); err != nil && gone == nil && ctx.Err() == nil {
 				k.Host.Log.Warn("cannot identify the base images of a guest yet", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 			}

@@ -135,9 +135,8 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		k.Host.OpenTool(c, g)
 		c.Complete(g)
 		k.Host.Watch(c, g)
-		if g.Bases.Load(rec.Bases); !g.Bases.Known() {
-			k.identifyLater(g)
-		}
+		g.Bases.Load(rec.Bases)
+		k.identifyLater(g)
 		log.Info("guest recovered", "pid", g.Machine.PID())
 	case errors.Is(err, vmm.ErrGone):
 		if err := k.Wire.Plane.Leave(rec.Cluster, rec.Name); err != nil {

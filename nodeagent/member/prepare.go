@@ -54,6 +54,7 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 	s := &session{
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch),
 		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
+		disks: &w.disks,
 	}
 	if a.Options.Cut == round.CutBarrier {
 		s.between = stepChannels
@@ -68,6 +69,7 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 		}
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.BypassDropped(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
+	w.chooseReferences(ctx, s, repo)
 	// The disks write most of their data now, so that the flush before the pause is short.
 	err = s.each(ctx, "flush disks", func(ctx context.Context, g *guestCut) error { return s.askDisksWithin(ctx, g, writeBack) })
 	if err != nil {

@@ -9,7 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/imageio/basefile"
 	"fermata/imageio/extent"
+	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
@@ -33,6 +35,9 @@ type session struct {
 	endCut  func() // ends the cut in the data plane, if one has begun
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
+
+	referred []basefile.Known // base images to which writer may refer
+	disks    *overlap.Sample  // see worker
 }
 
 // guestCut is the state of one guest in the session.
@@ -43,6 +48,8 @@ type guestCut struct {
 
 	phase guestPhase
 	times timeline
+
+	memory hashedMemory
 
 	volumes []*volume // memory first
 	devices []byte

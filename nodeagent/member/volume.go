@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
@@ -168,7 +169,7 @@ func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
 	v.Volume = s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
 		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this object is stored",
 			"cluster", s.cluster.Name, "epoch", s.epoch, "object", o.Name)
-		return s.store(ctx, v, o, repository.PutOptions{})
+		return s.store(ctx, g, v, o, repository.PutOptions{})
 	})
 	return v
 }
@@ -297,7 +298,7 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()
 	}
 	for _, o := range v.objects {
-		if err := s.store(ctx, v, o, repository.PutOptions{Progress: meter.Object(), Background: s.paced}); err != nil {
+		if err := s.store(ctx, g, v, o, repository.PutOptions{Progress: meter.Object(), Background: s.paced}); err != nil {
 			return err
 		}
 	}
@@ -314,7 +315,8 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 }
 
 // store stores one object of a volume in the repository.
-func (s *session) store(ctx context.Context, v *volume, o capture.Object, opt repository.PutOptions) error {
+func (s *session) store(ctx context.Context, g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) error {
+	opt.Refer, opt.Prefer, opt.Hashed = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files(), s.noteHashed(g, o.Kind)
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
 		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData

@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"fermata/imageio/basefile"
+	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/protocol/fault"
@@ -28,6 +30,11 @@ type worker struct {
 	tracked map[string]*tracking    // by guest
 	bases   map[volumeKey]*baseline // baselines of all volumes except tracked memory
 	pending []*volume               // volumes that are durable, but whose round is not committed or aborted yet
+
+	// The same goroutine owns these:
+	committed uint64          // epoch of the last round that it has seen committed; 0: none
+	shared    []basefile.File // see sharedFiles; nil until they are known
+	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
 	mu      sync.Mutex
 	queue   round.Queue        // guarded by mu
@@ -257,6 +264,7 @@ func (w *worker) keep(epoch round.Epoch) error {
 		v.keep()
 	}
 	w.pending = nil
+	w.committed = uint64(epoch)
 	w.rounds.node.Wire.Plane.Durable(w.rounds.cluster.Name, uint64(epoch))
 	return w.discard()
 }

@@ -3448,11 +3448,15 @@ func (x *Assignment) GetDisks() []*DiskReport {
 }
 
 type VerifyReport struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	CheckpointId  string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // read and verified, uncompressed
-	Damage        []*Damage              `protobuf:"bytes,3,rep,name=damage,proto3" json:"damage,omitempty"`
-	Unrecorded    string                 `protobuf:"bytes,4,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"` // why the damage could not be recorded in the repository; empty: it was recorded
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	CheckpointId string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"`
+	Bytes        uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // read and verified, uncompressed
+	Damage       []*Damage              `protobuf:"bytes,3,rep,name=damage,proto3" json:"damage,omitempty"`
+	Unrecorded   string                 `protobuf:"bytes,4,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"` // why the damage could not be recorded in the repository; empty: it was recorded
+	// unverified says for each base image outside the repository why the coordinator could not verify
+	// the pages in it. That is not damage.
+	Unverified    []string `protobuf:"bytes,5,rep,name=unverified,proto3" json:"unverified,omitempty"`
+	BaseChanged   bool     `protobuf:"varint,6,opt,name=base_changed,json=baseChanged,proto3" json:"base_changed,omitempty"` // one of those files is there, but has other content
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3513,6 +3517,20 @@ func (x *VerifyReport) GetUnrecorded() string {
 		return x.Unrecorded
 	}
 	return ""
+}
+
+func (x *VerifyReport) GetUnverified() []string {
+	if x != nil {
+		return x.Unverified
+	}
+	return nil
+}
+
+func (x *VerifyReport) GetBaseChanged() bool {
+	if x != nil {
+		return x.BaseChanged
+	}
+	return false
 }
 
 type Damage struct {
@@ -6515,14 +6533,18 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12\x14\n" +
 	"\x05vcpus\x18\x04 \x01(\rR\x05vcpus\x12,\n" +
-	"\x05disks\x18\x05 \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\"\x95\x01\n" +
+	"\x05disks\x18\x05 \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\"\xd8\x01\n" +
 	"\fVerifyReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12*\n" +
 	"\x06damage\x18\x03 \x03(\v2\x12.fermata.v1.DamageR\x06damage\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x04 \x01(\tR\n" +
-	"unrecorded\"P\n" +
+	"unrecorded\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\x05 \x03(\tR\n" +
+	"unverified\x12!\n" +
+	"\fbase_changed\x18\x06 \x01(\bR\vbaseChanged\"P\n" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +

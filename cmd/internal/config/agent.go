@@ -40,6 +40,7 @@ type Agent struct {
 
 	FabricPlaintext bool `yaml:"fabric_plaintext"`
 	NoPacing        bool `yaml:"no_pacing"`
+	NoReferences    bool `yaml:"no_references"`
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 

@@ -34,7 +34,8 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		Coordinators: f.Coordinators, Plaintext: f.Plaintext,
 		MemoryBytes: f.MemoryMiB << 20, AgentBytes: f.AgentMiB << 20, CaptureBytes: f.CaptureMiB << 20,
 		QEMU: f.QEMU, ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
-		NoPacing: f.NoPacing, Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
+		NoPacing: f.NoPacing, NoReferences: f.NoReferences,
+		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
 		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),
 	}
 	if f.Plaintext {

@@ -51,6 +51,7 @@ type Config struct {
 
 	FabricPlaintext bool // connect the nodes without TLS
 	NoPacing        bool // store checkpoints without yielding to guests
+	NoReferences    bool // store pages that base images outside the repository contain
 
 	// Encrypt encrypts a new repository with the key in Dir, and creates the key if necessary.
 	Encrypt bool
@@ -318,6 +319,7 @@ type agentSettings struct {
 
 	FabricPlaintext bool `yaml:"fabric_plaintext,omitempty"`
 	NoPacing        bool `yaml:"no_pacing,omitempty"`
+	NoReferences    bool `yaml:"no_references,omitempty"`
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 }
@@ -336,7 +338,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 		Coordinators: []string{address(hubAddress(), portCoordinator)},
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
-		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing,
+		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences,
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},

@@ -70,6 +70,7 @@ or with the key that you give with --for-key-file or --for-key-command.`,
 		},
 	}
 	f.add(c)
+	f.addBases(c)
 	c.Flags().StringVarP(&file, "file", "f", "", "`file` to write, or - for standard output")
 	addKeyFlags(c, &forKey, "for-", "the key to encrypt with")
 	c.Flags().BoolVar(&opt.Plain, "plain", false, "do not encrypt the export")

@@ -187,6 +187,7 @@ the exit status is 10 (corrupt). Later checkpoints do not reuse damaged data.`,
 		},
 	}
 	f.add(c)
+	f.addBases(c)
 	c.Flags().BoolVar(&opt.ReadData, "read-data", false, "read and verify every byte of every pack")
 	c.Flags().StringVar(&subset, "read-data-subset", "", "read and verify part `N/M` of the packs")
 	c.MarkFlagsMutuallyExclusive("read-data", "read-data-subset")
@@ -204,6 +205,9 @@ func (o *operator) printCheck(check view.RepoCheck, repair *view.RepoRepair) err
 	}
 	if err == nil && !check.Intact {
 		err = fault.New(fault.Corrupt, "damaged objects: %d, first %s", len(check.Damage), check.Damage[0].Object)
+	}
+	if err == nil && check.BaseChanged {
+		err = fault.New(fault.Mismatch, "a base image outside the repository has changed")
 	}
 	return err
 }
@@ -235,6 +239,7 @@ storage that held it may become available again.`,
 		},
 	}
 	f.add(c)
+	f.addBases(c)
 	return o.Follows(c)
 }
 
@@ -363,6 +368,7 @@ If the destination is encrypted, give its key with --to-key-file or
 		},
 	}
 	f.add(c)
+	f.addBases(c)
 	c.Flags().StringVar(&to, "to", "", "`directory` of the destination")
 	addKeyFlags(c, &toKey, "to-", "the destination's key")
 	c.Flags().StringVar(&cluster, "cluster", "", "copy all checkpoints of this `cluster`")

@@ -19,6 +19,7 @@ import (
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
+	"fermata/imageio/basefile"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -36,6 +37,7 @@ type repositoryFlags struct {
 	dir         string
 	key         config.Key
 	compression string
+	bases       []string
 }
 
 func (f *repositoryFlags) add(c *cobra.Command) {
@@ -44,13 +46,18 @@ func (f *repositoryFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.compression, "compression", "s2", "for new data: s2, zstd or none")
 }
 
+// addBases adds the flag of commands that read pages of checkpoints.
+func (f *repositoryFlags) addBases(c *cobra.Command) {
+	c.Flags().StringArrayVar(&f.bases, "base", nil, "`file` of a moved base image (repeatable)")
+}
+
 // open finds and opens the repository.
 func (f *repositoryFlags) open(ctx context.Context, o *operator) (*repository.Repository, error) {
 	where, err := f.resolve(o)
 	if err != nil {
 		return nil, err
 	}
-	r, err := openAt(ctx, where.Dir, f.keyOr(o, where.Key), f.compression)
+	r, err := openAt(ctx, where.Dir, f.keyOr(o, where.Key), f.compression, f.bases...)
 	return r, keyHint(err)
 }
 
@@ -142,6 +149,9 @@ func (o *operator) onRepository(ctx context.Context, f *repositoryFlags, do, int
 			display.Done()
 		}
 	}
+	if errors.Is(err, basefile.ErrUnusable) {
+		err = fault.WithHint(err, "if this machine has the file at another path, name it with --base")
+	}
 	return verb.Attempt(do, app.Cause(ctx, err))
 }
 
@@ -184,13 +194,13 @@ func addKeyFlags(c *cobra.Command, key *config.Key, prefix, what string) {
 	c.MarkFlagsMutuallyExclusive(file, command)
 }
 
-// openAt opens the repository in dir.
-func openAt(ctx context.Context, dir string, key config.Key, compression string) (*repository.Repository, error) {
+// openAt opens the repository in dir. bases are files of base images that have moved.
+func openAt(ctx context.Context, dir string, key config.Key, compression string, bases ...string) (*repository.Repository, error) {
 	k, err := key.Load(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return repository.Open(ctx, repository.Config{Dir: dir, Compression: compression, Key: k})
+	return repository.Open(ctx, repository.Config{Dir: dir, Compression: compression, Key: k, Bases: &basefile.Local{Elsewhere: bases}})
 }
 
 // keyHint adds the ways to name a key to an error that says that the key is missing.

@@ -277,7 +277,9 @@ type Verification struct {
 	Intact        bool     `json:"intact"`
 	VerifiedBytes uint64   `json:"verified_bytes"`
 	Damage        []Damage `json:"damage"`
-	Unrecorded    string   `json:"unrecorded,omitempty"` // why the damage could not be recorded in the repository
+	Unrecorded    string   `json:"unrecorded,omitempty"`   // why the damage could not be recorded in the repository
+	Unverified    []string `json:"unverified,omitempty"`   // base images outside the repository, with reasons
+	BaseChanged   bool     `json:"base_changed,omitempty"` // one of them has other content
 }
 
 // Damage describes one damaged object of the repository and the guests that it affects.
@@ -294,6 +296,8 @@ func OfVerifyReport(m *api.VerifyReport) Verification {
 		Intact:        len(m.GetDamage()) == 0,
 		VerifiedBytes: m.GetBytes(),
 		Unrecorded:    m.GetUnrecorded(),
+		Unverified:    m.GetUnverified(),
+		BaseChanged:   m.GetBaseChanged(),
 		Damage: collect(m.GetDamage(), func(d *api.Damage) Damage {
 			guests := list(d.GetGuests())
 			slices.Sort(guests)
@@ -304,6 +308,9 @@ func OfVerifyReport(m *api.VerifyReport) Verification {
 
 // WriteTable says whether the checkpoint is intact, and lists the damaged objects.
 func (d Verification) WriteTable(w io.Writer) error {
+	if err := writeUnverified(w, d.Unverified); err != nil {
+		return err
+	}
 	if d.Intact {
 		_, err := fmt.Fprintf(w, "%s is intact, %s verified\n", d.CheckpointID, render.Bytes(d.VerifiedBytes))
 		return err
@@ -321,4 +328,14 @@ func (d Verification) WriteTable(w io.Writer) error {
 		rows.Add(x.Object, joined(x.Guests), x.Reason)
 	}
 	return section(w, rows)
+}
+
+// writeUnverified names the base images whose pages could not be verified.
+func writeUnverified(w io.Writer, reasons []string) error {
+	for _, reason := range reasons {
+		if _, err := fmt.Fprintf(w, "not verified: %s\n", reason); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -104,7 +104,9 @@ type RepoCheck struct {
 	ReadPacks   int          `json:"read_packs"` // packs that were read completely
 	ReadBytes   uint64       `json:"read_bytes"` // uncompressed
 	Damage      []RepoDamage `json:"damage"`
-	Unrecorded  string       `json:"unrecorded,omitempty"` // why the damage could not be recorded in the repository
+	Unrecorded  string       `json:"unrecorded,omitempty"`   // why the damage could not be recorded in the repository
+	Unverified  []string     `json:"unverified,omitempty"`   // base images outside the repository, with reasons
+	BaseChanged bool         `json:"base_changed,omitempty"` // one of them has other content
 }
 
 // RepoDamage describes one damaged object and the checkpoints that it affects.
@@ -123,6 +125,7 @@ type RepoHit struct {
 // OfRepoCheck converts the report of a check.
 func OfRepoCheck(r scrub.CheckReport) RepoCheck {
 	d := RepoCheck{Intact: len(r.Damage) == 0, Checkpoints: r.Checkpoints, Packs: r.Packs, ReadPacks: r.ReadPacks, ReadBytes: r.Bytes, Damage: []RepoDamage{}, Unrecorded: r.Unrecorded}
+	d.Unverified, d.BaseChanged = r.Unverified, r.BaseChanged
 	for _, x := range r.Damage {
 		v := RepoDamage{Object: x.Object, Reason: x.Reason, Hits: []RepoHit{}}
 		for _, h := range x.Hits {
@@ -135,6 +138,9 @@ func OfRepoCheck(r scrub.CheckReport) RepoCheck {
 
 // WriteTable says whether the repository is intact, and lists the damaged objects.
 func (d RepoCheck) WriteTable(w io.Writer) error {
+	if err := writeUnverified(w, d.Unverified); err != nil {
+		return err
+	}
 	verdict := "intact"
 	if !d.Intact {
 		verdict = "damaged"

@@ -1,0 +1,203 @@
+package hostfile
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/imageio/basefile"
+	"fermata/imageio/vfs"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/vmm/qemu"
+)
+
+// An allowed directory may be the top of a parallel file system, so a search has limits.
+const (
+	maxSearchEntries = 20_000 // names in directories; each costs a request to a metadata server
+	maxSearchReads   = 8      // files of the right size that are read to learn their digests
+)
+
+// OpenDisk opens the base images of a disk. If the guest's image lists them, it accepts only files
+// with the same content, and searches for those that are not where the specification says. It
+// then adds them to bases, unless that is nil.
+//
+// On error it returns the images that it has opened, and the caller must close them too.
+func (m *Images) OpenDisk(ctx context.Context, image *api.GuestImage, d *api.DiskSpec, bases *Bases) (*qemu.Image, error) {
+	then := ofDisk(d.Name, image.GetFiles())
+	chain, err := m.files.OpenChain(ctx, d.Path, qemu.DiskFormat(d.Format))
+	if err == nil {
+		err = m.Check(ctx, image, d.Name, chain)
+	}
+	if len(then) == 0 {
+		return chain, err
+	}
+	if class := fault.ClassOf(err); class == fault.Mismatch || class == fault.Invalid || class == fault.Denied {
+		var paths []string
+		for _, was := range then[:min(len(then), qemu.MaxBacking+1)] {
+			path, findErr := m.find(ctx, fileOf(was), d.Path)
+			if findErr != nil && class == fault.Mismatch { // err describes the file
+				return chain, fmt.Errorf("%w, or copy it into a directory of allowed_paths", err)
+			}
+			if findErr != nil {
+				return chain, fmt.Errorf("%w; %s: %s", err, fileOf(was), findErr.Error())
+			}
+			paths = append(paths, path)
+		}
+		m.files.CloseChain(chain)
+		if chain, err = m.files.openChainAt(ctx, d.Path, qemu.DiskFormat(d.Format), paths); err == nil {
+			err = m.Check(ctx, image, d.Name, chain)
+		}
+	}
+	if err == nil && bases != nil {
+		bases.add(then, chain)
+	}
+	return chain, err
+}
+
+func fileOf(f *api.BaseFile) basefile.File {
+	var sum [sha256.Size]byte
+	copy(sum[:], f.GetSha256())
+	return basefile.File{Size: int64(f.GetSizeBytes()), SHA256: sum, Path: f.GetPath()}
+}
+
+// Open implements basefile.Finder. It opens only a file whose digest this agent has seen.
+func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
+	was, ok := m.digests.placeOf(f)
+	if !ok {
+		return nil, errors.New("this node has not looked for it yet")
+	}
+	file, err := m.files.open(ctx, was.path)
+	if err != nil {
+		return nil, err
+	}
+	is, err := m.digests.stat(ctx, file)
+	if is.SHA256 = was.SHA256; err == nil && is != was.Digest {
+		err = fmt.Errorf("%s has changed", was.path)
+	}
+	if err != nil {
+		m.files.close(file)
+		return nil, err
+	}
+	return &basefile.Reader{File: file, Bounds: m.files.boundsOf(was.path), Limit: m.files.limit}, nil
+}
+
+// Find implements basefile.Finder.
+func (m *Images) Find(ctx context.Context, f basefile.File) error {
+	if r, err := m.Open(ctx, f); err == nil {
+		r.Close()
+		return nil
+	}
+	_, err := m.find(ctx, f, f.Path)
+	return err
+}
+
+// find returns the path of an allowed file with the content of f. It tries likely paths first,
+// among them hint. Then it searches near them, and in all allowed directories.
+func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string, error) {
+	reads := 0
+	tried := map[string]bool{"": true}
+	matches := func(path string) bool {
+		if tried[path] {
+			return false
+		}
+		tried[path] = true
+		file, err := m.files.open(ctx, path)
+		if err != nil {
+			return false
+		}
+		defer m.files.close(file)
+		is, known, err := m.digests.remembered(ctx, file)
+		if err != nil || is.Size != f.Size || !known && reads == maxSearchReads {
+			return false
+		}
+		if !known {
+			reads++
+		}
+		is, err = m.digests.of(ctx, file)
+		return err == nil && is.SHA256 == hex.EncodeToString(f.SHA256[:])
+	}
+	was, _ := m.digests.placeOf(f)
+	paths := []string{was.path, f.Path, hint}
+	if i := slices.IndexFunc(paths, matches); i >= 0 {
+		return paths[i], nil
+	}
+	near := []string{filepath.Dir(f.Path), filepath.Dir(hint), filepath.Dir(filepath.Dir(hint))}
+	paths = m.files.search(ctx, append(near, m.files.rules.Allowed...), filepath.Base(f.Path), f.Size)
+	if i := slices.IndexFunc(paths, matches); i >= 0 {
+		return paths[i], nil
+	}
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
+	}
+	return "", errors.New("this node has found no file with that content; copy it to that path, or into a directory of allowed_paths")
+}
+
+// search returns the files of a size below dirs, those with the given name first. It goes breadth
+// first, and skips the root directory and directories that it cannot list.
+func (f *Files) search(ctx context.Context, dirs []string, name string, size int64) []string {
+	var named, others []string
+	seen := map[string]bool{"/": true}
+	ctx, cancel := context.WithTimeout(ctx, 2*f.limit) // a mount that hangs uses half of it
+	defer cancel()
+	for left := maxSearchEntries; len(dirs) > 0 && left > 0; dirs = dirs[1:] {
+		dir, limit := filepath.Clean(dirs[0]), min(left, maxSearchEntries/4)
+		if seen[dir] || !filepath.IsAbs(dir) {
+			continue
+		}
+		seen[dir] = true
+		entries, _ := call(ctx, f, "list", dir, func() ([]os.FileInfo, error) { return f.rules.list(dir, limit) }, nil)
+		left -= len(entries)
+		for _, e := range entries {
+			switch path := filepath.Join(dir, e.Name()); {
+			case e.IsDir():
+				dirs = append(dirs, path)
+			case e.Name() == name: // it may be a symbolic link, or a block device
+				named = append(named, path)
+			case e.Mode().IsRegular() && e.Size() == size:
+				others = append(others, path)
+			}
+		}
+	}
+	return append(named, others...)
+}
+
+// list returns up to limit entries of an allowed directory.
+func (r Rules) list(dir string, limit int) ([]os.FileInfo, error) {
+	place, err := r.find(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer place.Close()
+	fd, err := vfs.OpenFD(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return nil, err
+	}
+	opened := os.NewFile(uintptr(fd), dir)
+	defer opened.Close()
+	entries, err := opened.Readdir(limit)
+	if errors.Is(err, io.EOF) {
+		return nil, nil
+	}
+	return entries, err
+}
+
+// Shares reports whether this node sees a file that another node has described, judging by path,
+// size and time. It reads no content.
+func (m *Images) Shares(ctx context.Context, f basefile.File, modifiedNS int64) bool {
+	file, err := m.files.open(ctx, f.Path)
+	if err != nil {
+		return false
+	}
+	defer m.files.close(file)
+	is, err := m.digests.stat(ctx, file)
+	return err == nil && is.Size == f.Size && is.ModifiedNS == modifiedNS && modifiedNS != 0 // a block device has no time
+}

@@ -1,0 +1,68 @@
+package member
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"fermata/imageio/basefile"
+	"fermata/imageio/object"
+	"fermata/imageio/overlap"
+	"fermata/nodeagent/storage"
+)
+
+// GuestReport.memory_on_disk_bytes counts the pages of memory that a round has hashed, and that are
+// also in a base image to which the round may refer, or in an overlay or a stored base image of
+// one of the cluster's guests on this node. Live memory is stored before disks are read, so the
+// pages are compared at the end.
+
+// hashedMemory describes the pages of a guest's memory that a round has hashed.
+type hashedMemory struct {
+	inFiles atomic.Int64   // pages that are in base images outside the repository
+	others  overlap.Sample // all other pages
+}
+
+// noteHashed returns the function that notes the pages of an object, for PutOptions.Hashed.
+func (s *session) noteHashed(g *guestCut, kind string) func(leaf object.ID, pages []object.ID) {
+	switch {
+	case !slices.ContainsFunc(s.guests, func(g *guestCut) bool { return len(g.Spec.Disks) > 0 }) && len(s.referred) == 0:
+		return nil
+	case kind != storage.KindMemory:
+		return func(leaf object.ID, pages []object.ID) {
+			if !s.disks.Has(leaf) {
+				s.disks.Add(leaf, pages)
+			}
+		}
+	}
+	return func(_ object.ID, pages []object.ID) {
+		others := make([]object.ID, 0, object.Fanout)
+		for _, id := range pages {
+			if !slices.ContainsFunc(s.referred, func(b basefile.Known) bool { _, ok := b.Table.Find(id); return ok }) {
+				others = append(others, id)
+			}
+		}
+		g.memory.inFiles.Add(int64(len(pages) - len(others)))
+		g.memory.others.Add(object.ID{}, others)
+	}
+}
+
+// countMemoryOnDisk completes the reports when all volumes are stored.
+func (s resumedSession) countMemoryOnDisk(ctx context.Context) {
+	present := map[object.ID]bool{}
+	for _, g := range s.guests {
+		for _, v := range g.volumes {
+			for _, o := range v.stored {
+				if o.kind == storage.KindMemory {
+					continue
+				}
+				for leaf := range o.image.Leaves {
+					present[leaf] = true
+				}
+			}
+		}
+	}
+	onDisk := s.disks.Keep(present)
+	for _, g := range s.guests {
+		g.report.MemoryOnDiskBytes = uint64(g.memory.inFiles.Load()+g.memory.others.In(onDisk)) * object.PageBytes
+	}
+}
