@@ -212,3 +212,15 @@ func TestRounds_ReferToBaseImagesOfOtherNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestRounds_UnchangedReferencesAreNotReadAgain(t *testing.T) {
+	b := newRig(t, 1)
+	b.overwrite(b.cluster.Guests()[0].Spec.Disks[0].Path, fileVersion(1), 4*mib)
+	b.need(b.machines[0].WriteDisk("data", fileVersion(1), 0))
+	b.checkpoint(2)
+	b.writeDisk(0, 1, mib, 64<<10) // in the same leaf
+	image := b.checkpoint(3)
+	if read := image.Reports[0].DiskReadBytes; read >= cachedBytes || !bytes.HasPrefix(b.storedDisk(image, 0), fileVersion(1)) {
+		t.Errorf("read %d bytes, want only those that were written; or the disk differs", read)
+	}
+}

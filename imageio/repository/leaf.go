@@ -24,6 +24,7 @@ func (p *put) readLeaf(wk *worker, i int, old []object.ID) error {
 // putLeaf stores leaf i and its pages.
 func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	wk.holders.reset()
+	wk.referred = p.referred
 	part := p.part(i)
 	if err := p.load(wk, part, old); err != nil {
 		return err
@@ -31,7 +32,7 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	if old == nil && p.sameAsBase(wk, i) {
 		return nil
 	}
-	wk.printing, wk.referred = p.opt.Fingerprint, p.referred
+	wk.printing = p.opt.Fingerprint
 	stats, print, err := p.pages(wk, part, p.w.putPages)
 	wk.printing = false
 	if err == nil && p.opt.Audit {

@@ -95,7 +95,7 @@ func (p *put) rely(wk *worker, id object.ID) bool {
 		wk.use(loc.Pack)
 		wk.holders.addPack(loc.Pack)
 	}
-	return known
+	return known || p.w.refer(wk, id)
 }
 
 // auditPages checks that the unchanged pages of the leaf in wk.children equal the old ones.
