@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -248,18 +247,8 @@ func TestDisks_ReadWholeWhenInDoubt(t *testing.T) {
 
 // TestDisks_BlockDevice changes a base image without changing the times of its device node.
 func TestDisks_BlockDevice(t *testing.T) {
-	mustrun.Need(t, mustrun.Loop)
 	file := filledFile(t)
-	out, err := exec.Command("losetup", "--find", "--show", "--read-only", file).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	device := strings.TrimSpace(string(out))
-	t.Cleanup(func() {
-		if err := exec.Command("losetup", "--detach", device).Run(); err != nil {
-			t.Error(err)
-		}
-	})
+	device := mustrun.LoopDevice(t, file)
 	r := newDriveRig(t, "name: data, format: raw, path: "+device, "name: cd, cdrom: true, format: raw, path: "+device)
 	r.io("data", "write -P 1 0 4k")
 	r.reads(64, "first")

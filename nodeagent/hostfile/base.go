@@ -151,7 +151,7 @@ func (m *Images) identifyChain(ctx context.Context, disk string, chain *qemu.Ima
 // changed since the guest was created, because the overlays are only valid on the old content. If
 // the images had not been identified before, Below records them in then and in the journal.
 func (m *Images) Below(ctx context.Context, cluster, guest string, disks []*api.DiskSpec, then *Bases) ([]*api.BaseFile, error) {
-	if len(disks) == 0 {
+	if !slices.ContainsFunc(disks, func(d *api.DiskSpec) bool { return d.Path != "" }) {
 		return nil, nil
 	}
 	then.mu.Lock()

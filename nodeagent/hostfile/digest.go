@@ -29,6 +29,7 @@ const settledAfter = 2 * time.Second
 type digests struct {
 	files   *Files
 	journal *journal.Journal
+	devices deviceDigests
 	reading *semaphore.Weighted           // of weight 1; held while a file is read
 	pace    func(work func() error) error // runs a piece of work when processors are free
 	settled time.Duration                 // settledAfter, except in tests
@@ -85,8 +86,11 @@ func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, fa
 	if err != nil {
 		return is, err
 	}
-	// Without times, as on a block device, nothing would reveal a change.
-	if is.ChangedNS == 0 || begun.Sub(time.Unix(0, max(is.ModifiedNS, is.ChangedNS))) < d.settled {
+	if timeless(is) {
+		d.devices.put(is, begun)
+		return is, nil
+	}
+	if begun.Sub(time.Unix(0, max(is.ModifiedNS, is.ChangedNS))) < d.settled {
 		return is, nil
 	}
 	return is, d.journal.PutDigest(is)
@@ -97,6 +101,10 @@ func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, fa
 func (d *digests) remembered(ctx context.Context, f *os.File) (is journal.Digest, known bool, err error) {
 	if is, err = d.stat(ctx, f); err != nil {
 		return is, false, err
+	}
+	if timeless(is) {
+		is.SHA256, known = d.devices.get(is)
+		return is, known, nil
 	}
 	was, err := d.journal.Digest(is.Device, is.Inode)
 	if err != nil {

@@ -39,6 +39,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	}
 	report, stop := withLifeSigns(report)
 	defer stop()
+	k.Images.ForgetDevices()
 	space, err := k.spaceFor(create.Cluster)
 	if err != nil {
 		return err

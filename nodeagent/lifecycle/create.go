@@ -37,6 +37,7 @@ func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return err
 	}
 	defer leave()
+	k.Images.ForgetDevices()
 	defer k.Host.Tell()
 
 	updates := newReporter(report)

@@ -237,3 +237,21 @@ func moduleRoot() (string, error) {
 		dir = up
 	}
 }
+
+// LoopDevice returns the path of a read-only block device with the content of a file, which exists until
+// the test ends. It needs the tier Loop.
+func LoopDevice(t testing.TB, file string) string {
+	t.Helper()
+	Need(t, Loop)
+	out, err := exec.Command("losetup", "--find", "--show", "--read-only", file).Output()
+	if err != nil {
+		t.Fatalf("attach %s to a loop device: %v", file, err)
+	}
+	device := strings.TrimSpace(string(out))
+	t.Cleanup(func() {
+		if err := exec.Command("losetup", "--detach", device).Run(); err != nil {
+			t.Errorf("detach %s: %v", device, err)
+		}
+	})
+	return device
+}
