@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 
 	"fermata/imageio/extent"
@@ -116,5 +117,23 @@ func TestPatch_ManyLeaves(t *testing.T) {
 	got, want := put(2, 2, put(1, 1, nil)), put(3, 2, nil)
 	if got.Ref != want.Ref || got.Stats.NonZeroBytes != want.Stats.NonZeroBytes || got.Stats.ChangedBytes != changed.Bytes() {
 		t.Errorf("patched: %s, %+v; read whole: %s, %+v; want the same image from half the reads", got.Ref, got.Stats, want.Ref, want.Stats)
+	}
+}
+
+// Background rests after each piece of work, so an audit must not hand it the empty leaves of a disk.
+func TestAudit_SkipsEmptyLeaves(t *testing.T) {
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	src := tracked{known: known{stamps(1), 1 << 30, extent.Of(extent.Extent{Len: object.PageBytes})}}
+	var pieces atomic.Int64
+	opt := PutOptions{Audit: true, Background: func(work func() error) error {
+		pieces.Add(1)
+		return work()
+	}}
+	for epoch := range uint64(2) {
+		_, images, err := round(t.Context(), r, epoch+1, func(w *Writer) (*Image, error) { return w.PutImage(t.Context(), src, opt) })
+		if n := pieces.Swap(0); err != nil || n != 1 {
+			t.Fatalf("generation %d: %v after %d pieces of work, want 1", epoch+1, err, n)
+		}
+		opt.Base = images[0]
 	}
 }

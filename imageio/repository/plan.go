@@ -29,7 +29,7 @@ func (p *put) plan() (*leafQueue, error) {
 				return nil, err
 			}
 			stats.NonZeroBytes += int64(p.image.leaf(i).nonZero)
-			read = p.opt.Audit
+			read = p.opt.Audit && (p.data.Overlaps(part) || !p.image.leaf(i).id.IsZero())
 		} else if p.data.Overlaps(part) {
 			p.reserve(i)
 			p.planPatch(i)
