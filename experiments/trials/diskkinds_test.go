@@ -149,7 +149,7 @@ func TestDisks_Kinds(t *testing.T) {
 	r := newDriveRig(t,
 		"name: raw, format: raw, size: 8MiB, path: "+base,
 		"name: chain, format: qcow2, bus: virtio-scsi, path: "+top,
-		"name: empty, size: 1TiB, no_flush: true",
+		"name: empty, size: 128GiB, no_flush: true",
 		"name: fixed, format: qcow2, read_only: true, path: "+top,
 		"name: cd, format: raw, cdrom: true, path: "+base,
 	)
@@ -160,14 +160,14 @@ func TestDisks_Kinds(t *testing.T) {
 	for _, disk := range writable {
 		r.io(disk, "write -P 1 0 512k")
 	}
-	r.io("empty", "write -P 2 1000G 64k")
+	r.io("empty", "write -P 2 100G 64k")
 	r.reads(3*512+64, "raw, chain, empty: first live checkpoint since the cluster was started")
 
 	for _, disk := range writable {
 		r.io(disk, "write -P 3 4k 4k", "discard 128k 128k", "write -z 256k 128k")
 	}
 	r.io("raw", "write -P 4 644k 4k") // a new cluster, whose rest is the base image's
-	r.reads(4+4+64+64, "")            // the bitmap of the large disk has a bit for each cluster
+	r.reads(4+4+8+64, "")             // the bitmap of the large disk has a bit for two pages
 	r.reads(0, "")
 
 	r.monitor("block_resize", qmpArguments{"node-name": r.drive("chain").Inserted.Node, "size": 4 << 20}, nil)
@@ -181,7 +181,7 @@ func TestDisks_Kinds(t *testing.T) {
 	for _, d := range dry.Plan[0].Disks {
 		got[d.Name] = [2]int64{d.Size >> 20, d.Data >> 10}
 	}
-	if want := map[string][2]int64{"raw": {8, 320}, "chain": {4, 320}, "empty": {1 << 20, 320}, "fixed": {1, 0}, "cd": {1, 0}}; !maps.Equal(got, want) {
+	if want := map[string][2]int64{"raw": {8, 320}, "chain": {4, 320}, "empty": {128 << 10, 320}, "fixed": {1, 0}, "cd": {1, 0}}; !maps.Equal(got, want) {
 		t.Errorf("sizes in MiB and data in KiB: %v, want %v", got, want)
 	}
 
@@ -195,7 +195,7 @@ func TestDisks_Kinds(t *testing.T) {
 		}
 		r.io("raw", "read -P 0xba 512k 132k", "read -P 4 644k 4k", "read -P 0xba 648k 376k", "read -P 0 1M 7M")
 		r.io("chain", "read -P 0xba 512k 448k", "read -P 9 960k 64k", "read -P 0 1M 2M", "read -P 5 3M 64k")
-		r.io("empty", "read -P 0 512k 1M", "read -P 2 1000G 64k")
+		r.io("empty", "read -P 0 512k 1M", "read -P 2 100G 64k")
 		r.io("fixed", "read -P 0xba 0 960k", "read -P 9 960k 64k")
 		r.io("cd", "read -P 0xba 0 1M")
 	}
