@@ -1,0 +1,174 @@
+// Command pagecache measures what a checkpoint costs if the guest's memory is mostly page cache. It
+// repeats the measurement of Park, Egger and Lee (VEE 2011) with a Debian guest.
+//
+// Each subject boots its own guest and runs the same workloads in it, one after the other. After
+// each workload it takes full checkpoints, with nothing stored before.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"fermata/experiments/guests"
+	"fermata/experiments/labrun"
+	"fermata/experiments/result"
+)
+
+const name = "pagecache"
+
+func main() { os.Exit(result.Main(name, run)) }
+
+type options struct {
+	n         int
+	memoryMiB int
+	workloads []workload
+	json      bool
+	guestDir  string
+	scratch   string
+}
+
+// workload is a command for the guest's shell.
+type workload struct{ name, command string }
+
+// workloads copy the directory tree, make the programs, and write a database of dbMiB.
+func workloads(tree, programs string, dbMiB int) []workload {
+	return []workload{
+		{"boot", "true"},
+		{"copy", "cp -a " + tree + " /srv/copy"},
+		{"compile", "make -s -C /usr/src/examples " + programs},
+		{"database", fmt.Sprintf(`sqlite3 -bail /srv/db 'CREATE TABLE t AS SELECT value AS id, hex(randomblob(490)) AS memo FROM generate_series(1, %d);`+
+			` CREATE INDEX by_id ON t (id); UPDATE t SET memo = lower(memo) WHERE id %% 50 = 0; SELECT max(memo) FROM t'`, dbMiB<<10)},
+	}
+}
+
+func parseOptions(args []string, complaints io.Writer) (o options, err error) {
+	fs := flag.NewFlagSet(name, flag.ContinueOnError)
+	fs.SetOutput(complaints)
+	quick := fs.Bool("quick", false, "copy a small tree in a small guest: shows that the experiment works, but measures little")
+	fs.IntVar(&o.n, "n", 3, "number of checkpoints for each row")
+	fs.IntVar(&o.memoryMiB, "memory", 1024, "`MiB` of the guest's memory")
+	tree := fs.String("tree", "/usr", "`directory` that the guest copies")
+	programs := fs.String("programs", "zpipe minigzip", "`targets` that the guest compiles; all: eight programs")
+	dbMiB := fs.Int("database", 64, "`MiB` that the guest writes to its database")
+	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
+	fs.StringVar(&o.scratch, "dir", "/var/tmp", "`directory` for all files, on a disk")
+	o.json, err = result.ParseFlags(fs, args, func() error {
+		o.workloads = workloads(*tree, *programs, *dbMiB)
+		if *quick {
+			o.n, o.memoryMiB, o.workloads = 1, 256, workloads("/usr/bin", "", 0)[1:2]
+		}
+		if o.n < 1 || o.memoryMiB < 256 || o.memoryMiB > 4096 || *dbMiB < 1 {
+			return fmt.Errorf("-n %d -database %d -memory %d: want 1 or more, and 256 to 4096 MiB of memory", o.n, *dbMiB, o.memoryMiB)
+		}
+		return nil
+	})
+	return o, err
+}
+
+// Names of the methods in the result.
+const (
+	stopAndCopy  = "stop-and-copy"
+	background   = "background-snapshot"
+	noReferences = "fermata-no-references"
+	references   = "fermata"
+)
+
+// row holds the measurements of one method after one workload.
+type row struct {
+	Workload string  `json:"workload"`
+	Method   string  `json:"method"`
+	CacheMiB float64 `json:"cache_mib"` // the guest's page cache
+
+	StoredMiB result.Sample `json:"stored_mib"` // QEMU stores only memory; Fermata also stores the overlay
+	DurableS  result.Sample `json:"durable_s"`
+
+	// Only for Fermata:
+	OverlayMiB      result.Sample `json:"overlay_mib,omitempty"`
+	MemoryOnDiskMiB result.Sample `json:"memory_on_disk_mib,omitempty"`
+	RestartS        result.Sample `json:"restart_s,omitempty"`
+}
+
+// experiment has the files that all subjects use, and their results.
+type experiment struct {
+	options
+	dir  string
+	base string // the Debian image
+	rows []row
+	note func(format string, args ...any)
+}
+
+func (x *experiment) row(w workload, method string) *row {
+	return &x.rows[slices.IndexFunc(x.rows, func(r row) bool { return r.Workload == w.name && r.Method == method })]
+}
+
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
+	x := &experiment{note: result.Notes(stderr)}
+	if x.options, err = parseOptions(args, stderr); err != nil {
+		return err
+	}
+	doc, err := labrun.Begin[row](ctx, name, x.guestDir, "qemu-img")
+	if err != nil {
+		return err
+	}
+	if x.guestDir, err = filepath.Abs(x.guestDir); err != nil {
+		return err
+	}
+	if x.base, err = guests.DebianImage(ctx, x.guestDir); err != nil {
+		return err
+	}
+	if x.dir, err = os.MkdirTemp(x.scratch, "fermata-pagecache-files-"); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(x.dir)) }()
+	for _, w := range x.workloads {
+		for _, method := range []string{stopAndCopy, background, noReferences, references} {
+			x.rows = append(x.rows, row{Workload: w.name, Method: method})
+		}
+	}
+	if err := x.measureQEMU(ctx); err != nil {
+		return fmt.Errorf("plain QEMU: %w", err)
+	}
+	for _, method := range []string{references, noReferences} {
+		if err := x.measureFermata(ctx, method); err != nil {
+			return fmt.Errorf("%s: %w", method, err)
+		}
+	}
+	doc.Rows, doc.Goals = x.rows, x.goals()
+	return doc.Print(stdout, x.json, columns())
+}
+
+// goals are the savings of Park, Egger and Lee. They apply where the page cache is more than half of
+// what stop-and-copy stores.
+func (x *experiment) goals() (goals []result.Goal) {
+	for _, w := range x.workloads {
+		ours, plain, qemu := x.row(w, references), x.row(w, noReferences), x.row(w, stopAndCopy)
+		if 2*qemu.CacheMiB > qemu.StoredMiB.Median() {
+			goals = append(goals,
+				result.AtMost(w.name+": bytes, over those of stop-and-copy", 0.19, ours.StoredMiB.Median()/qemu.StoredMiB.Median()),
+				result.AtMost(w.name+": time until durable, over that of stop-and-copy", 0.26, ours.DurableS.Median()/qemu.DurableS.Median()))
+		}
+		goals = append(goals, result.AtMost(w.name+": restart, over that without references", 1, ours.RestartS.Median()/plain.RestartS.Median()))
+	}
+	return goals
+}
+
+func columns() []result.Column[row] {
+	return []result.Column[row]{
+		{Name: "AFTER", Cell: func(r row) string { return r.Workload }},
+		{Name: "METHOD", Cell: func(r row) string { return r.Method }},
+		{Name: "CACHE MiB", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.CacheMiB) }},
+		{Name: "STORED MiB", Cell: func(r row) string { return r.StoredMiB.String() }},
+		{Name: "DURABLE s", Cell: func(r row) string { return r.DurableS.String() }},
+		{Name: "OVERLAY MiB", Cell: func(r row) string { return r.OverlayMiB.String() }},
+		{Name: "MEMORY ON DISK MiB", Cell: func(r row) string { return r.MemoryOnDiskMiB.String() }},
+		{Name: "RESTART s", Cell: func(r row) string { return r.RestartS.String() }},
+		{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.StoredMiB)) }},
+	}
+}
