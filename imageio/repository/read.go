@@ -47,6 +47,15 @@ func (r *Repository) CheckReadable(ctx context.Context, m *manifest.Manifest) er
 	return objects.Complete(ctx, m)
 }
 
+// Opened is an image that can be read at any offset.
+type Opened = tree.Opened
+
+// Open opens an image for reading parts of it. The Reader keeps the tree nodes and runs that its
+// opened images have used last, about 20 MiB, so small reads that follow each other are cheap.
+func (rd *Reader) Open(ctx context.Context, ref Ref) (*Opened, error) {
+	return rd.objects.Open(ctx, ref)
+}
+
 // ReadOptions modify ReadImage.
 type ReadOptions struct {
 	// Progress is called with the number of bytes that are done, zeros included. Calls are

@@ -27,6 +27,8 @@ type Want struct {
 	Tag    int64 // for the caller's own use
 	search bool  // search for a base image that holds it; the same for all wants of a Fetch
 	tried  int   // number of copies already tried, besides the first; see spares
+
+	cached bool // its run is read through the cache of the Reader
 }
 
 // Place returns the location of the object as one number, which no other object of the
@@ -139,7 +141,7 @@ func (f *fetcher) run(ctx context.Context, batch []Want, deliver func(run []byte
 		return f.referredRun(ctx, *file, batch, deliver)
 	}
 	loc := batch[0].Loc
-	raw, err := f.read(loc.Pack, loc.Run)
+	raw, err := f.runOf(ctx, batch[0])
 	var moved *packstore.MovedError
 	if errors.As(err, &moved) {
 		return f.rd.fetchMoved(ctx, moved.To, batch, deliver)
@@ -235,6 +237,17 @@ func (rd *Reader) eachPlace(id pack.ID, t *pack.Trailer, visit func(o object.ID,
 			visit(o.ID, locationOf(ordinal, o), first)
 		}
 	}
+}
+
+// runOf returns the raw bytes of the run that holds an object. They are valid until the next call.
+func (f *fetcher) runOf(ctx context.Context, w Want) ([]byte, error) {
+	if !w.cached {
+		return f.read(w.Loc.Pack, w.Loc.Run)
+	}
+	return f.rd.runCache.get(ctx, runKey{w.Loc.Pack, w.Loc.Run}, func() ([]byte, error) {
+		defer func() { f.stored, f.raw = nil, nil }() // the cache keeps one of them
+		return f.read(w.Loc.Pack, w.Loc.Run)
+	})
 }
 
 // read returns the raw bytes of a run. They are valid until the next call.

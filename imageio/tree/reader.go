@@ -45,6 +45,9 @@ type Reader struct {
 	want    func(pack.ID, *pack.Object) bool // immutable; selects the objects in Index; nil: all
 	decoder *pack.Decoder
 
+	runCache  cache[runKey, []byte]       // for opened images
+	nodeCache cache[nodeKey, []object.ID] // for opened images
+
 	mu    sync.Mutex
 	runs  [][]pack.Run              // guarded by mu; by ordinal of the pack in Index
 	files map[uint32]*basefile.File // guarded by mu; of reference packs, by ordinal
@@ -86,6 +89,7 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 	rd := &Reader{store: store, Packs: ids, want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
 		files:   map[uint32]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
+	rd.runCache.limit, rd.nodeCache.limit = cachedRuns, cachedNodes
 	var mu sync.Mutex // guards rd.Failed
 	if want == nil {
 		objects, err := store.AboutObjects(ctx, ids)
