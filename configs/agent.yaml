@@ -34,6 +34,9 @@ console_mib: 64   # console output to keep for each guest; older output is dropp
 # overwrite, in state_dir. If that takes more disk space than this, the checkpoint fails, and the
 # guests continue. Default: half of the free space.
 # scratch_mib: 20480
+# Limit for copying lazy disks in the background, for the whole node. It does not apply to data that
+# a guest or a checkpoint waits for. Default: no limit.
+# lazy_mib_per_s: 200
 drain_budget: 2s  # how long to wait before a pause until the guest has received its frames
 # The agent stores a checkpoint more slowly while guests wait for processors. Without this pacing,
 # checkpoints are durable sooner, but guests answer more slowly meanwhile.

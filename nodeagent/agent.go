@@ -6,6 +6,7 @@
 //
 //	lifecycle   creates, restores, releases and destroys guests
 //	member      takes part in checkpoint rounds
+//	lazydisk    looks after disks that are still being copied
 //	wire        connects guests to each other and to the outside world
 //	guest       knows the guests and monitors their state
 //	hostfile    opens the files of this node that specifications name
@@ -20,6 +21,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"time"
@@ -30,11 +32,13 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"fermata/imageio/basefile"
+	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/lifecycle"
 	"fermata/nodeagent/member"
 	"fermata/nodeagent/pacer"
@@ -64,6 +68,7 @@ type Agent struct {
 	host    *guest.Host
 	storage *storage.Repository
 	wire    *wire.Wire
+	lazy    *lazydisk.Disks
 	rounds  *member.Node
 	keeper  *lifecycle.Keeper
 }
@@ -117,13 +122,15 @@ func (a *Agent) assemble(p parts) {
 	repo := a.cfg.Repository
 	repo.Bases, repo.IndexLent = images, images.Tables().Bytes
 	a.storage = storage.New(storage.Config{Node: a.cfg.Name, Repository: repo, Key: a.cfg.RepositoryKey, Log: a.log})
+	a.lazy = lazydisk.New(lazydisk.Config{Host: a.host, Storage: a.storage, BytesPerSecond: a.cfg.LazyBytesPerSecond})
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
-		DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
+		Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
 	a.keeper = lifecycle.New(lifecycle.Config{
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
+		Bases: basecache.New(filepath.Join(a.cfg.StateDir, "images"), a.host.GuestsDir(), a.log), Lazy: a.lazy,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail,
 	})
 }
@@ -185,6 +192,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	repositoryTried := make(chan struct{})
 	g.Go(func() error {
 		a.storage.Open(gctx, repositoryTried)
+		return nil
+	})
+	g.Go(func() error { // beside the recovery, because a QEMU may not answer until its disks do
+		a.lazy.Run(gctx)
 		return nil
 	})
 	g.Go(func() error {
@@ -275,7 +286,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	})
 	g.Go(func() error { return a.register(gctx) })
 	for _, work := range []func(context.Context){
-		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls,
+		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls, a.keeper.Bases.Run,
 	} {
 		g.Go(func() error {
 			work(gctx)

@@ -99,6 +99,10 @@ type Config struct {
 	// the free space. Default: half of the free space.
 	ScratchBytes int64
 
+	// LazyBytesPerSecond limits how fast lazy disks are copied in the background. Data that a guest or
+	// a checkpoint waits for is exempt. Default: no limit.
+	LazyBytesPerSecond int64
+
 	// DestroyOn destroys the node's guests when the context of Run ends with this cause; it is
 	// meant for labs. Otherwise guests outlive their agent, and the next agent recovers them.
 	DestroyOn error
@@ -216,6 +220,9 @@ func (c *Config) Validate() error {
 	}
 	if c.ScratchBytes < 0 {
 		errs = append(errs, errors.New("scratch_mib: must not be negative"))
+	}
+	if c.LazyBytesPerSecond < 0 {
+		errs = append(errs, errors.New("lazy_mib_per_s: must not be negative"))
 	}
 	if c.DrainBudget < 0 {
 		errs = append(errs, fmt.Errorf("drain_budget: must not be negative (%s)", c.DrainBudget))

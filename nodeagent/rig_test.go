@@ -74,6 +74,10 @@ func (m *fakeMachine) DialTool(ctx context.Context) (net.Conn, error) {
 	}
 }
 
+func (m *fakeMachine) LeaveServer(context.Context, string) (bool, error) {
+	return false, vmm.ErrUnsupported
+}
+
 func (m *fakeMachine) TAPName(string) (string, error) { return "", vmm.ErrUnknownNIC }
 
 func (m *fakeMachine) State() qemu.State {

@@ -83,9 +83,11 @@ func (a *Agent) lostGuests(c *guest.Cluster) []*api.GuestStatus {
 
 // statusOf returns what the agent knows about a guest without asking its machine.
 func (a *Agent) statusOf(g *guest.Guest) *api.GuestStatus {
+	disks := a.lazy.Status(g)
 	return &api.GuestStatus{
 		Cluster: g.Cluster, Name: g.Spec.Name, Node: a.cfg.Name, State: api.GuestState_GUEST_STATE_UNKNOWN,
 		MemoryBytes: g.Spec.MemoryBytes, Vcpus: g.Spec.Vcpus, Adopted: g.Adopted(), Epoch: g.Epoch,
+		DiskMissingBytes: uint64(disks.MissingBytes), Reason: disks.Problem,
 	}
 }
 

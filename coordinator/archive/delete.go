@@ -15,11 +15,14 @@ import (
 // Operations returns the operations that are recorded in the store.
 type Operations func(context.Context) ([]store.Operation, error)
 
+// Needed reports whether guests with lazy disks still need the hold of an epoch.
+type Needed func(ctx context.Context, cluster string, epoch uint64) bool
+
 // Delete deletes a checkpoint and frees the data that only it needed. It returns the number
 // of freed bytes.
 //
 // Preconditions: nothing reads or writes packs.
-func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driven Operations) (freed uint64, err error) {
+func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driven Operations, needed Needed) (freed uint64, err error) {
 	if err := a.CheckOwner(ctx); err != nil {
 		return 0, err
 	}
@@ -27,7 +30,7 @@ func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driv
 	if err != nil {
 		return 0, err
 	}
-	more, err := a.sweepAbandoned(ctx, driven)
+	more, err := a.sweepAbandoned(ctx, driven, needed)
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint %s was deleted, but not all of its space could be freed: %w", record.ID(cluster, epoch), err)
 	}
@@ -47,7 +50,7 @@ func (a *Archive) keepReserve(ctx context.Context) {
 // the store that recorded them was lost. A round is recorded in the store before its first
 // pack is written. Asking the store after the repository therefore cannot miss a round that
 // is still being driven.
-func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations) (freed uint64, err error) {
+func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations, needed Needed) (freed uint64, err error) {
 	report, err := prune.Sweep(ctx, a.storage(ctx))
 	if err != nil {
 		return 0, err
@@ -63,6 +66,9 @@ func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations) (freed 
 			continue
 		}
 		if slices.ContainsFunc(ops, func(op store.Operation) bool { return op.Cluster == r.Cluster && op.Epoch == r.Epoch }) {
+			continue
+		}
+		if needed(ctx, r.Cluster, r.Epoch) {
 			continue
 		}
 		err := a.storage(ctx).Abort(ctx, r.Cluster, r.Epoch, "abandoned: no coordinator knows of the round any more")

@@ -62,6 +62,7 @@ type Incarnation struct {
 	Cluster string
 	Epoch   uint64 // epoch in which the guests start
 	Fence   *api.Fence
+	Disks   api.DiskLoading // when nodes copy the disks of new guests
 }
 
 // Made is the result of creating guests.
@@ -186,7 +187,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 // requestFor returns the request for a node to create its part.
 func requestFor(inc Incarnation, p Part, peers []*api.Peer) *api.CreateGuestsRequest {
 	return &api.CreateGuestsRequest{
-		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch,
+		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks,
 		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks,
 	}
 }

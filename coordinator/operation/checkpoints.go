@@ -39,7 +39,7 @@ func (r *Runner) DeleteCheckpoint(ctx context.Context, cluster string, epoch uin
 		return nil, err
 	}
 	defer end()
-	freed, err := r.Archive.Delete(ctx, cluster, epoch, r.Store.Operations)
+	freed, err := r.Archive.Delete(ctx, cluster, epoch, r.Store.Operations, r.holds().Needed)
 	if err != nil {
 		return nil, asked(ctx, err)
 	}

@@ -32,7 +32,7 @@ type raising struct {
 	*Runner
 	kind      store.Kind
 	cluster   string
-	request   proto.Message // the operator's, stored for a successor
+	request   request // the operator's, stored for a successor
 	stepClock bool
 	p         Progress
 	begun     time.Time
@@ -44,6 +44,19 @@ type raising struct {
 	incarnation deploy.Incarnation // of the latest attempt
 	notEnded    []string           // nodes on which guests of an earlier incarnation may remain, each with the reason
 	warnings    []string           // for the report
+}
+
+// request is the request for a start or restart.
+type request interface {
+	proto.Message
+	GetDisks() api.DiskLoading
+}
+
+// attempt returns the incarnation that an attempt in epoch begins.
+func (r *raising) attempt(epoch uint64) deploy.Incarnation {
+	inc := r.incarnationOf(r.cluster, epoch)
+	inc.Disks = r.request.GetDisks()
+	return inc
 }
 
 // target says where the guests will run and what they are made from.
@@ -117,7 +130,7 @@ func (r *raising) check(ctx context.Context, tg target) error {
 		return err
 	}
 	r.p(&api.Event{Step: deploy.StepCheck})
-	if err := r.Deployer.Check(ctx, r.incarnationOf(r.cluster, epoch), tg.parts, r.replaces(), r.p); err != nil {
+	if err := r.Deployer.Check(ctx, r.attempt(epoch), tg.parts, r.replaces(), r.p); err != nil {
 		return err
 	}
 	return failpoint.Inject(ctx, failpoint.CoordinatorAfterCheck)
@@ -136,7 +149,7 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 	if r.incarnation.Epoch != 0 { // belongs to an attempt that failed
 		r.letGo()
 	}
-	r.incarnation = r.incarnationOf(r.cluster, epoch)
+	r.incarnation = r.attempt(epoch)
 	if err := r.record(ctx, tg); err != nil {
 		return brought{}, err
 	}
@@ -339,7 +352,16 @@ func (r *raising) hold(ctx context.Context, tg target) error {
 	if err == nil || errors.Is(err, repository.ErrNotFound) {
 		return err
 	}
-	r.warn(string(r.kind), "the restart has no hold on its checkpoint; do not prune the repository while it runs", err)
+	return r.withoutHold("the restart has no hold on its checkpoint; do not prune the repository while it runs", err)
+}
+
+// withoutHold continues with a warning, and with eager disks: lazy ones would need the packs for longer.
+func (r *raising) withoutHold(warning string, cause error) error {
+	if r.incarnation.Disks == api.DiskLoading_DISK_LOADING_LAZY {
+		return fault.WithHint(cause, "lazy disks need a hold on their data; leave out --lazy-disks")
+	}
+	r.incarnation.Disks = api.DiskLoading_DISK_LOADING_EAGER
+	r.warn(string(r.kind), warning, cause)
 	return nil
 }
 
@@ -351,7 +373,7 @@ func (r *raising) letGo() {
 // succeed records that the guests are running. The reason for which their checkpoints failed before
 // may be gone.
 func (r *raising) succeed() error {
-	r.letGo()
+	r.holds().Release(r.cluster, r.incarnation.Epoch)
 	if err := failpoint.Inject(r.Term.Context(), failpoint.CoordinatorBeforeEnd); err != nil {
 		return err
 	}
@@ -385,7 +407,8 @@ func (r *raising) fail(cause error) error {
 			return errors.Join(cause, err)
 		}
 	}
-	r.letGo()
+	// Guests that cannot be ended still need the hold, and so does a successor that releases them.
+	defer r.holds().Release(r.cluster, r.incarnation.Epoch)
 	if !r.touched && r.before != nil && r.Term.Context().Err() == nil {
 		r.Logger.Warn("operation failed before it changed any guest", "cluster", r.cluster, "operation", r.op, "reason", cause)
 		return errors.Join(cause, r.Term.End(r.cluster, r.op, r.before.restore))

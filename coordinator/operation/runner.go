@@ -18,6 +18,7 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/hold"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/status"
@@ -74,6 +75,10 @@ type running struct {
 // New returns the runner for a term. Call Adopt before any other method.
 func New(cfg Config) *Runner {
 	return &Runner{Config: cfg, aside: make(chan struct{}, 1), running: map[*running]bool{}}
+}
+
+func (r *Runner) holds() hold.Holds {
+	return hold.Holds{Term: r.Term, Store: r.Store, Nodes: r.Nodes, Archive: r.Archive}
 }
 
 // operation is one operation on one cluster, which the caller has claimed for it. An
@@ -154,6 +159,9 @@ func (r *Runner) Adopt(ctx context.Context) error {
 	})
 	if err != nil {
 		return fmt.Errorf("list operations: %w", err)
+	}
+	if err := r.holds().Adopt(ctx); err != nil {
+		return fmt.Errorf("list clusters: %w", err)
 	}
 	for _, op := range ops {
 		work := term.Work{ID: op.ID, Text: "recovery of a " + string(op.Kind)}

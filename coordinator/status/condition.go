@@ -28,6 +28,11 @@ func condition(guests []*api.GuestStatus, answered map[string]*api.NodeInfo) (ap
 			} else { // a slow monitor is not yet a failure
 				others = append(others, fmt.Sprintf("guest %s on node %s: its QEMU does not answer", g.GetName(), g.GetNode()))
 			}
+		case api.GuestState_GUEST_STATE_RUNNING:
+			if g.GetReason() != "" { // it may be waiting for a lazy disk
+				state = api.ClusterState_CLUSTER_STATE_DEGRADED
+				others = append(others, fmt.Sprintf("guest %s on node %s: %s", g.GetName(), g.GetNode(), g.GetReason()))
+			}
 		case api.GuestState_GUEST_STATE_PAUSED:
 			if g.GetReason() != "" { // the pause of a round has no reason
 				state = api.ClusterState_CLUSTER_STATE_DEGRADED

@@ -44,6 +44,9 @@ type Machine interface {
 	Failure(ctx context.Context) (string, error)
 	// ConsolePath returns the file with the guest's console output, or "" if there is none.
 	ConsolePath() string
+	// LeaveServer makes the machine use the file of a lazy disk directly. If done is false, the caller
+	// tries again later.
+	LeaveServer(ctx context.Context, server string) (done bool, err error)
 	// TAPName returns the name of the TAP device of a NIC that is on a bridge.
 	TAPName(nic string) (string, error)
 	// WatchdogConnection returns a connection to the machine for the watchdog, or nil if the

@@ -90,6 +90,15 @@ func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, e
 	return &basefile.Reader{File: file, Bounds: m.files.boundsOf(was.path), Limit: m.files.limit}, nil
 }
 
+// Places returns the paths at which Open looks for files, by their SHA-256 in hexadecimal digits.
+func (m *Images) Places() map[string]string {
+	paths := map[string]string{}
+	for sum, p := range m.digests.places.Range {
+		paths[sum.(string)] = p.(place).path
+	}
+	return paths
+}
+
 // Find implements basefile.Finder.
 func (m *Images) Find(ctx context.Context, f basefile.File) error {
 	if r, err := m.Open(ctx, f); err == nil {

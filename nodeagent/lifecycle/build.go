@@ -29,7 +29,9 @@ type builder struct {
 	guest   *guest.Guest
 	image   *api.GuestImage    // nil for a fresh boot
 	saved   qemu.Fingerprint   // of the machine in image
-	reader  *repository.Reader // nil for a fresh boot
+	reader  *repository.Reader // nil if nothing comes from the repository
+	packs   []string           // of reader
+	loading api.DiskLoading
 	updates *reporter
 }
 

@@ -44,7 +44,12 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	if err != nil {
 		return err
 	}
-	errs := []error{k.checkRoom(create), k.checkBridges(create)}
+	images, err := k.toRead(create, space)
+	if err != nil {
+		return err
+	}
+	_, err = k.loading(create)
+	errs := []error{err, k.checkRoom(create), k.checkBridges(create)}
 	reader, err := k.openImages(ctx, create)
 	errs = append(errs, err)
 	for i, spec := range create.Guests {
@@ -60,7 +65,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		return err
 	}
 	if reader != nil {
-		if err := checkImages(ctx, reader, req, space, report); err != nil {
+		if err := checkImages(ctx, reader, images, req.ReadData, space, report); err != nil {
 			return err
 		}
 	}
@@ -280,9 +285,9 @@ func previewFault(err error) error {
 
 // checkImages checks that the packs contain everything that the images need, and adds their
 // data to space.
-func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckGuestsRequest, space *space, report func(*api.CheckGuestsUpdate) error) error {
+func checkImages(ctx context.Context, reader *repository.Reader, images []*api.GuestImage, read bool, space *space, report func(*api.CheckGuestsUpdate) error) error {
 	var total uint64
-	for _, image := range req.Create.Images {
+	for _, image := range images {
 		for _, o := range image.GetObjects() {
 			total += o.SizeBytes
 		}
@@ -294,10 +299,10 @@ func checkImages(ctx context.Context, reader *repository.Reader, req *api.CheckG
 		updates.send(&api.CreateGuestsUpdate{DoneBytes: done, TotalBytes: total})
 	})
 	g, gctx := errgroup.WithContext(ctx)
-	for _, image := range req.Create.Images {
+	for _, image := range images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {
-				nonZero, err := checkObject(gctx, reader, o, req.ReadData, done.Object())
+				nonZero, err := checkObject(gctx, reader, o, read, done.Object())
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/repository"
@@ -28,8 +29,23 @@ const undoBudget = 30 * time.Second
 // It is idempotent: it does not touch guests that the same incarnation of the cluster already has.
 // On error it removes everything that it has created. Status lists guests that could not be
 // removed; Destroy removes them.
-func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) (err error) {
+func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) error {
 	if err := checkCreate(req); err != nil {
+		return err
+	}
+	defer k.Lazy.Yield()()
+	err := k.create(ctx, req, report)
+	if errors.Is(err, unix.ENOSPC) { // Check counts the space of unused base images as free
+		if freed, _ := k.Bases.Evict(0, storedBases(req)); freed > 0 {
+			return k.create(ctx, req, report)
+		}
+	}
+	return err
+}
+
+func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) (err error) {
+	loading, err := k.loading(req)
+	if err != nil {
 		return err
 	}
 	c, leave, err := k.Host.Enter(ctx, req.GetCluster(), req.GetFence())
@@ -74,7 +90,7 @@ func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	for _, b := range builders {
-		b.reader = reader
+		b.reader, b.packs, b.loading = reader, req.Packs, loading
 		g.Go(func() error {
 			if err := b.make(gctx); err != nil {
 				return fmt.Errorf("create guest %s: %w", b.guest.Spec.Name, err)
@@ -156,9 +172,9 @@ func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing
 	return builders, nil
 }
 
-// openImages returns a reader for the packs of req, or nil if req has no images.
+// openImages returns a reader for the packs of req, or nil if req needs nothing from them.
 func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (*repository.Reader, error) {
-	if len(req.Images) == 0 {
+	if len(req.Images) == 0 && len(storedBases(req)) == 0 {
 		return nil, nil
 	}
 	repo, err := k.Storage.Within(ctx) // ends with ctx, so that a hang does not block the cluster's turn

@@ -8,8 +8,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/lazydisk"
+	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -27,9 +30,13 @@ func keeperOf(t testing.TB) *Keeper {
 			t.Error(err)
 		}
 	})
-	return New(Config{Host: guest.NewHost(guest.Config{
+	host := guest.NewHost(guest.Config{
 		Node: "n1", StateDir: dir, MemoryDir: dir, MemoryBytes: 1 << 30, Journal: j, Log: hclog.NewNullLogger(), Tell: func() {},
-	})})
+	})
+	return New(Config{
+		Host: host, Bases: basecache.New(t.TempDir(), host.GuestsDir(), host.Log),
+		Lazy: lazydisk.New(lazydisk.Config{Host: host, Storage: storage.New(storage.Config{})}),
+	})
 }
 
 func TestCheckCreate_RefusesBeforeAnythingIsMade(t *testing.T) {

@@ -76,6 +76,7 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	if err := k.Host.RemoveFiles(c.Name, g.Spec.Name); err != nil {
 		return err
 	}
+	k.Lazy.Forget(ctx)
 	if err := k.Host.Journal.DeleteGuest(c.Name, g.Spec.Name); err != nil {
 		return err
 	}

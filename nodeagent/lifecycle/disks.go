@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
@@ -20,35 +22,39 @@ import (
 
 // placeDisks opens the images of the guest's disks, and creates or restores the overlays. The
 // caller must close the files of the returned disks, also after an error.
-func (b *builder) placeDisks(ctx context.Context) (disks []qemu.Disk, err error) {
-	for _, spec := range b.guest.Spec.Disks {
-		d, err := b.placeDisk(ctx, spec)
-		disks = append(disks, d)
-		if err != nil {
-			return disks, fmt.Errorf("disk %s: %w", spec.Name, err)
-		}
+func (b *builder) placeDisks(ctx context.Context) ([]qemu.Disk, error) {
+	disks := make([]qemu.Disk, len(b.guest.Spec.Disks))
+	g, ctx := errgroup.WithContext(ctx)
+	for i, spec := range b.guest.Spec.Disks {
+		g.Go(func() (err error) {
+			if disks[i], err = b.placeDisk(ctx, spec); err != nil {
+				return fmt.Errorf("disk %s: %w", spec.Name, err)
+			}
+			return nil
+		})
 	}
-	return disks, nil
+	return disks, g.Wait()
 }
 
 func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk, error) {
-	if spec.Image != "" {
-		return qemu.Disk{}, fault.New(fault.Invalid, "this agent cannot use base images in the repository; give a path")
-	}
 	base, err := b.keeper.Images.OpenDisk(ctx, b.image, spec, &b.guest.Bases)
+	if err == nil && spec.Image != "" {
+		base, err = b.openStored(ctx, spec)
+	}
 	if err != nil {
 		return qemu.Disk{Backing: base}, err
 	}
 	d := diskOf(b.guest, spec)
 	if spec.ReadOnly {
-		d.Backing, d.Device, d.File, d.Header = base.Backing, base.Device, base.File, base.Header
+		d.Backing, d.Device, d.Server, d.File, d.Header = base.Backing, base.Device, base.Server, base.File, base.Header
 		return d, nil
 	}
 	d.Backing = base
+	var rest *remainder // nil: the overlay is complete
 	if file := storage.Find(b.image, storage.KindDisk, spec.Name); file != nil {
-		err = b.readFile(ctx, file, d.Path)
+		rest, err = b.restoreOverlayFile(ctx, d.Path, file)
 	} else {
-		err = b.createOverlay(ctx, d.Path, spec, base)
+		rest, err = b.createOverlay(ctx, d.Path, spec, base)
 	}
 	if err != nil {
 		return d, err
@@ -59,7 +65,11 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	if err := hostfile.CheckOverlay(d.File, spec); err != nil {
 		return d, err
 	}
-	return d, hostfile.LimitOverlay(d)
+	if err := hostfile.LimitOverlay(d); err != nil || rest == nil {
+		return d, err
+	}
+	d.Server, err = b.serveOverlay(ctx, d, rest)
+	return d, err
 }
 
 // diskOf converts a disk's specification to the driver's configuration, without its images.
@@ -75,30 +85,38 @@ func diskOf(g *guest.Guest, spec *api.DiskSpec) qemu.Disk {
 	}
 	if !d.ReadOnly {
 		d.Path, d.Format = hostfile.OverlayPath(g.Dir, spec.Name), qemu.QCOW2
+	} else if spec.Image != "" {
+		d.Path, d.Format = filepath.Join(g.Dir, hostfile.BaseLink(spec.Name)), qemu.Raw
 	}
 	return d
 }
 
-// createOverlay creates a disk's overlay. It holds what it held in the image, if there is one.
-func (b *builder) createOverlay(ctx context.Context, path string, spec *api.DiskSpec, base *qemu.Image) error {
+// createOverlay creates a disk's overlay. It holds what it held in the image, if there is one,
+// except for the remainder of a lazy disk.
+func (b *builder) createOverlay(ctx context.Context, path string, spec *api.DiskSpec, base *qemu.Image) (rest *remainder, err error) {
 	layout, err := b.keeper.planOverlay(ctx, b.reader, b.image, spec, base)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer f.Close()
 	if err := layout.WriteTables(f); err != nil {
-		return fmt.Errorf("create overlay: %w", err)
+		return nil, fmt.Errorf("create overlay: %w", err)
 	}
-	if data := storage.Find(b.image, storage.KindDiskData, spec.Name); data != nil {
-		if err := b.readObject(ctx, data, layout.Disk(f)); err != nil {
-			return err
-		}
+	switch data := storage.Find(b.image, storage.KindDiskData, spec.Name); {
+	case data == nil:
+	case b.isLazy(layout.Bytes() - layout.TableBytes()):
+		rest, err = remainderOf(layout, data)
+	default:
+		err = b.readObject(ctx, data, layout.Disk(f))
 	}
-	return f.Close()
+	if err != nil {
+		return nil, err
+	}
+	return rest, f.Close()
 }
 
 // planOverlay plans a disk's overlay. image is nil if the guest boots afresh.

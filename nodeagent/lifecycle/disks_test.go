@@ -74,7 +74,7 @@ func (r *diskRig) store(images map[string]repository.Source) (*builder, *guestCh
 		r.Fatal(err)
 	}
 	g := &guest.Guest{Spec: &api.GuestSpec{Name: "g1", Disks: []*api.DiskSpec{r.spec}}, Dir: r.TempDir()}
-	return &builder{keeper: r.keeper, guest: g, image: saved, reader: reader, updates: newReporter(nil)},
+	return &builder{keeper: r.keeper, guest: g, image: saved, reader: reader, loading: api.DiskLoading_DISK_LOADING_EAGER, updates: newReporter(nil)},
 		&guestCheck{keeper: r.keeper, spec: g.Spec, image: saved, reader: reader, space: &space{state: &fileSystem{}, guests: []string{"g1"}}}
 }
 
@@ -207,8 +207,7 @@ func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
 	r := newDiskRig(t, now)
 	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
 		b, check := r.store(images)
-		req := &api.CheckGuestsRequest{ReadData: read, Create: &api.CreateGuestsRequest{Images: []*api.GuestImage{check.image}}}
-		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, req, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
+		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, []*api.GuestImage{check.image}, read, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
 			t.Fatal(err)
 		}
 		return b, check.space.state.needed.Load()

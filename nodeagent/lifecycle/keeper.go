@@ -7,8 +7,10 @@ import (
 	"errors"
 	"sync"
 
+	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/member"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
@@ -23,6 +25,8 @@ type Config struct {
 	Storage *storage.Repository
 	Files   *hostfile.Files
 	Images  *hostfile.Images
+	Bases   *basecache.Cache
+	Lazy    *lazydisk.Disks
 	Binary  string     // path of the QEMU binary
 	QEMU    probe.Info // what that binary supports
 	Jail    Jail

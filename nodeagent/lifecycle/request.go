@@ -79,6 +79,9 @@ func checkGuest(spec *api.GuestSpec) error {
 		if err := d.Check(); err != nil {
 			invalid("disk %s: %v", d.GetName(), err)
 		}
+		if _, err := storedBase(d); err != nil && d.GetImage() != "" {
+			invalid("disk %s: %v", d.GetName(), err)
+		}
 		if names["disk "+d.GetName()] {
 			invalid("disk %s: given twice", d.GetName())
 		}

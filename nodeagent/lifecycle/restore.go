@@ -210,9 +210,14 @@ func (b *builder) readObject(ctx context.Context, obj *api.ImageObject, dst io.W
 	if err != nil {
 		return err
 	}
-	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{Progress: func(done int64) {
+	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{Progress: b.progress(obj)})
+}
+
+// progress returns a function that reports how many bytes of an object are restored.
+func (b *builder) progress(obj *api.ImageObject) func(int64) {
+	return func(done int64) {
 		b.updates.send(&api.CreateGuestsUpdate{Guest: b.guest.Spec.Name, DoneBytes: uint64(done), TotalBytes: obj.SizeBytes})
-	}})
+	}
 }
 
 func (b *builder) readBytes(ctx context.Context, obj *api.ImageObject, limit int64) ([]byte, error) {

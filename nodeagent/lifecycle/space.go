@@ -124,7 +124,7 @@ func (s *space) addGuest(spec *api.GuestSpec) {
 func (s *space) addObject(guest, kind string, bytes int64) {
 	switch {
 	case !slices.Contains(s.guests, guest): // the owner of an adopted guest provides its files
-	case kind == storage.KindBootFile, kind == storage.KindDisk, kind == storage.KindDiskData:
+	case kind == storage.KindBootFile, kind == storage.KindDisk, kind == storage.KindDiskData, kind == storage.KindDiskBase:
 		s.state.needed.Add(bytes)
 	case kind == storage.KindMemory && !s.memory.huge:
 		s.memory.needed.Add(bytes)

@@ -141,6 +141,9 @@ func (s *session) askDisks(ctx context.Context, g *guestCut) error {
 func (s *session) askDisksWithin(ctx context.Context, g *guestCut, limit time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fault.New(fault.Deadline, "no answer within %s; a paused guest would stay paused until its disk answers", limit))
 	defer cancel()
+	if err := s.node.Lazy.Ready(ctx, g.Guest); err != nil {
+		return err
+	}
 	return guest.MachineFault(g.Machine.FlushDisks(ctx))
 }
 

@@ -12,6 +12,7 @@ import (
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/watchdog"
@@ -26,6 +27,7 @@ type Node struct {
 	Wire     *wire.Wire
 	Storage  *storage.Repository
 	Images   *hostfile.Images
+	Lazy     *lazydisk.Disks
 	Watchdog *watchdog.Watchdog
 	Budget   *capture.Budget
 	Scratch  *capture.Scratch

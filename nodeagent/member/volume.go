@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -119,7 +120,7 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 		}
 	}
 	for _, d := range g.writableDisks() {
-		copier := w.copier(s, g, capture.File{Name: d.Name, Path: hostfile.OverlayPath(g.Dir, d.Name), Trim: d.QuotaBytes > 0})
+		copier := w.copier(s, g, capture.File{Name: d.Name, Path: hostfile.OverlayPath(g.Dir, d.Name), Trim: true})
 		if s.options.Mode == round.ModeStop {
 			g.volumes = append(g.volumes, copier)
 			continue
@@ -266,9 +267,16 @@ func (s *session) arm(ctx context.Context, mode round.Mode) error {
 				g.report.ArmUs = micros(begun)
 			}
 		}
+		if slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks && v.mode == round.ModeStop }) {
+			return s.node.Lazy.AwaitOverlays(ctx, g.Guest, lazyPatience) // their files are copied
+		}
 		return nil
 	})
 }
+
+// lazyPatience bounds how long a round waits for lazy disks. The coordinator allows a minute for the
+// whole preparation.
+const lazyPatience = 20 * time.Second
 
 // rearm repeats the preparation for what a guest has written since arm, which keeps the pause
 // short.

@@ -11,16 +11,18 @@ import (
 	"testing"
 
 	"fermata/nodeagent/dataplane"
+	"fermata/nodeagent/filler"
 	"fermata/nodeagent/watchdog"
 	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
 )
 
-// Main runs the tests of a package; call it from TestMain. With the argument "watchdog" or
-// "data-plane", the test binary runs as that process of an agent instead.
+// Main runs the tests of a package; call it from TestMain. With the argument "watchdog",
+// "data-plane" or "disk-filler", the test binary runs as that process of an agent instead.
 func Main(m *testing.M) {
-	if len(os.Args) == 3 && os.Args[1] == "data-plane" {
-		if err := dataplane.Main(context.Background(), os.Args[2]); err != nil {
+	mains := map[string]func(context.Context, string) error{"data-plane": dataplane.Main, filler.Verb: filler.Main}
+	if len(os.Args) == 3 && mains[os.Args[1]] != nil {
+		if err := mains[os.Args[1]](context.Background(), os.Args[2]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -7,6 +7,8 @@ import (
 	"io"
 	"math/bits"
 	"os"
+
+	"fermata/imageio/extent"
 )
 
 // Overlay describes an image file that holds some clusters of a disk. QEMU reads the others from
@@ -102,6 +104,16 @@ func (l *Layout) Bytes() int64 { return l.end * ClusterBytes }
 
 // TableBytes returns how many bytes WriteTables writes.
 func (l *Layout) TableBytes() int64 { return l.data * ClusterBytes }
+
+// Data returns the parts of the disk that the file holds after its tables, in whole clusters.
+func (l *Layout) Data() (data extent.Set) {
+	for i := range ceilDiv(l.overlay.Size, ClusterBytes) {
+		if l.takesSpace(i) {
+			data.Add(extent.Extent{Off: i * ClusterBytes, Len: ClusterBytes})
+		}
+	}
+	return data
+}
 
 // WriteTables writes everything but the data to an empty file, and extends it to its size.
 func (l *Layout) WriteTables(f *os.File) error {

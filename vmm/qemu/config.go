@@ -12,6 +12,7 @@
 //	devstate   saving and loading device state
 //	ramblock   the location of guest memory
 //	disk       whether disks still answer
+//	served     image files that QEMU reaches through a server at first
 //	hardware   the devices of a machine, and those that prevent a checkpoint
 //	probe      the features of a QEMU binary
 //
@@ -129,6 +130,10 @@ type Disk struct {
 	// header of Path names. If it is nil, that header must not name one.
 	Backing *Image `json:"backing,omitempty"`
 
+	// Server, unless empty, is a directory with the socket of an NBD server that exports Path (package
+	// served). QEMU uses it until Machine.LeaveServer, and waits whenever it does not answer.
+	Server string `json:"server,omitempty"`
+
 	// QuotaBytes is the maximum size of the file at Path. The file already has that size,
 	// with holes, and QEMU cannot write beyond it. A multiple of 512; 0 means no limit.
 	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
@@ -150,6 +155,7 @@ type Image struct {
 	Format  DiskFormat `json:"format"`
 	Backing *Image     `json:"backing,omitempty"`
 	Device  bool       `json:"device,omitempty"` // like Disk.Device
+	Server  string     `json:"server,omitempty"` // like Disk.Server
 
 	File   *os.File      `json:"-"` // like Disk.File, open for reading
 	Header *qcow2.Header `json:"-"` // like Disk.Header

@@ -1,13 +1,17 @@
 package qemu
 
 import (
+	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"fermata/vmm"
 	"fermata/vmm/qcow2"
+	"fermata/vmm/qemu/served"
 )
 
 // MaxBacking is the maximum length of a disk's chain of backing images.
@@ -21,14 +25,15 @@ const MaxBacking = 16
 type layer struct {
 	Image
 	readOnly bool
+	noFlush  bool
 	quota    uint64 // 0: none
 }
 
 // layers returns the image files of d, starting with its own.
 func (d Disk) layers() []layer {
-	out := []layer{{Image{d.Path, d.Format, d.Backing, d.Device, d.File, d.Header}, d.ReadOnly, d.QuotaBytes}}
+	out := []layer{{Image{d.Path, d.Format, d.Backing, d.Device, d.Server, d.File, d.Header}, d.ReadOnly, d.NoFlush, d.QuotaBytes}}
 	for b := d.Backing; b != nil; b = b.Backing {
-		out = append(out, layer{*b, true, 0})
+		out = append(out, layer{*b, true, d.NoFlush, 0})
 	}
 	return out
 }
@@ -44,10 +49,20 @@ func (c Config) diskArguments() []string {
 		layers := d.layers()
 		var node map[string]any // of the next lower layer; nil: none
 		for j := len(layers) - 1; j >= 0; j-- {
-			node = layers[j].blockdev(fd+j, node)
+			var backing any = node
+			if node != nil && layers[j+1].Server != "" {
+				// Unless it is a separate node, QEMU gives it the file name in the header above
+				// (bdrv_open_backing_file in block.c).
+				backing = fmt.Sprintf("backing%d", fd+j)
+				node["node-name"] = backing
+				args = append(args, "-blockdev", jsonArgument(node))
+			}
+			node = layers[j].blockdev(fd+j, backing)
 		}
-		for range layers {
-			args = append(args, "-add-fd", fmt.Sprintf("fd=%d,set=%d", fd, fd))
+		for _, l := range layers {
+			if l.Server == "" {
+				args = append(args, "-add-fd", fmt.Sprintf("fd=%d,set=%d", fd, fd))
+			}
 			fd++
 		}
 		node["node-name"] = blockNode(i)
@@ -61,7 +76,7 @@ func (c Config) diskArguments() []string {
 
 // blockdev returns the layer's BlockdevOptions for QEMU. An explicit backing, even
 // null, overrides the file that the image's header names.
-func (l layer) blockdev(fd int, backing map[string]any) map[string]any {
+func (l layer) blockdev(fd int, backing any) map[string]any {
 	file := map[string]any{
 		"driver":    "file",
 		"filename":  fmt.Sprintf("/dev/fdset/%d", fd),
@@ -69,6 +84,9 @@ func (l layer) blockdev(fd int, backing map[string]any) map[string]any {
 	}
 	if l.Device {
 		file["driver"] = "host_device"
+	}
+	if l.Server != "" {
+		file = l.served(fd).Blockdev()
 	}
 	if l.quota != 0 {
 		// A raw node with a size returns ENOSPC for writes beyond it
@@ -92,6 +110,41 @@ func (l layer) blockdev(fd int, backing map[string]any) map[string]any {
 	return node
 }
 
+func (l layer) served(fd int) served.Layer {
+	return served.Layer{FD: fd, ReadOnly: l.readOnly, NoFlush: l.noFlush}
+}
+
+// LeaveServer makes QEMU use the file of the image with this Disk.Server directly. It is idempotent.
+// While the guest is paused or not started, it does nothing, and done is false.
+func (m *Machine) LeaveServer(ctx context.Context, server string) (done bool, err error) {
+	var layers []layer
+	for _, d := range m.state.Config.Disks {
+		layers = append(layers, d.layers()...)
+	}
+	i := slices.IndexFunc(layers, func(l layer) bool { return l.Server == server })
+	if i < 0 {
+		return false, fmt.Errorf("guest %s has no image with the server %s", m.Name(), server)
+	}
+	if status, err := m.Status(ctx); err != nil || status != vmm.StatusRunning && status != vmm.StatusIOError {
+		return false, err
+	}
+	f, err := layers[i].open()
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	if err := m.disks.FlushAside(ctx); err != nil { // the switch does so, too, but blocks QEMU's main loop
+		return false, err
+	}
+	err = m.inTurn(ctx, "switch a disk of guest", func() error {
+		if done = m.pause.Load() == nil; !done {
+			return nil
+		}
+		return layers[i].served(m.state.Config.firstLayerFD()+i).Switch(ctx, m.monitor, f)
+	})
+	return done && err == nil, err
+}
+
 // openLayers opens the layers that the caller has not opened, and checks all of
 // them. files lists all layers in the order of their descriptors. The caller must
 // close the files in opened, even after an error.
@@ -107,6 +160,12 @@ func (c Config) openLayers() (files, opened []*os.File, err error) {
 			}
 			if err := l.check(f); err != nil {
 				return nil, opened, fmt.Errorf("disk %s: image %s: %w", d.Name, l.Path, err)
+			}
+			if l.Server != "" {
+				if f, err = os.OpenFile(l.Server, unix.O_PATH|unix.O_DIRECTORY, 0); err != nil {
+					return nil, opened, fmt.Errorf("disk %s: %w", d.Name, err)
+				}
+				opened = append(opened, f)
 			}
 			files = append(files, f)
 		}

@@ -96,7 +96,7 @@ func (o launched) remove() error {
 		return err
 	}
 	now, err := ReadState(o.Config.Dir)
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && now.process() != o.process()) {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && now.Process() != o.Process()) {
 		return nil // an earlier call, or somebody else, has removed the files
 	}
 	if err != nil {

@@ -62,11 +62,11 @@ func (s State) open() (*process.Process, error) {
 	if s.Version != stateVersion {
 		return nil, fmt.Errorf("machine state has version %d, but this program supports only %d: %w", s.Version, stateVersion, vmm.ErrUnsupported)
 	}
-	return s.process().Open()
+	return s.Process().Open()
 }
 
-// process returns the identity of the machine's QEMU process.
-func (s State) process() process.ID {
+// Process returns the identity of the machine's QEMU process.
+func (s State) Process() process.ID {
 	return process.ID{PID: s.PID, Started: s.Started, BootID: s.BootID}
 }
 

@@ -44,6 +44,7 @@ clusters:
         epoch: 2
         reason: ""
         ended: null
+        disk_missing_bytes: 0
       - name: b
         cluster: demo
         node: node2
@@ -56,6 +57,7 @@ clusters:
         epoch: 2
         reason: it powered itself off
         ended: "2023-11-14T22:13:26Z"
+        disk_missing_bytes: 0
     uplinks:
       - network: lan
         node: node1
@@ -83,6 +85,7 @@ clusters:
         epoch: 1
         reason: ""
         ended: null
+        disk_missing_bytes: 0
     checkpoint_schedule:
       every: auto
       interval_ms: 563900

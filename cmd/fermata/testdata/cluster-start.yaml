@@ -43,6 +43,7 @@ guests:
     epoch: 2
     reason: ""
     ended: null
+    disk_missing_bytes: 0
   - name: b
     cluster: demo
     node: node2
@@ -55,6 +56,7 @@ guests:
     epoch: 2
     reason: it powered itself off
     ended: "2023-11-14T22:13:26Z"
+    disk_missing_bytes: 0
 uplinks:
   - network: lan
     node: node1
@@ -82,6 +84,7 @@ leftovers:
     epoch: 1
     reason: ""
     ended: null
+    disk_missing_bytes: 0
 checkpoint_schedule:
   every: auto
   interval_ms: 563900

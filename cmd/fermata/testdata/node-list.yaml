@@ -27,6 +27,7 @@ nodes:
         epoch: 0
         reason: ""
         ended: null
+        disk_missing_bytes: 0
     certificate_expires: "2123-10-21T22:13:20Z"
   - name: node2
     alive: false

@@ -26,4 +26,5 @@ guests:
     epoch: 0
     reason: ""
     ended: null
+    disk_missing_bytes: 0
 certificate_expires: "2123-10-21T22:13:20Z"

@@ -156,9 +156,11 @@ func newClusterShowCommand(o *operator) *cobra.Command {
 
 func newClusterStartCommand(o *operator) *cobra.Command {
 	var on []string
+	var loading loadingFlags
 	c := &cobra.Command{
 		Use:   "start CLUSTER",
 		Short: "Start a cluster by booting every guest from scratch",
+		Long:  "Start a cluster by booting every guest from scratch.\n\n" + loadingHelp,
 		Example: `  fermata cluster start demo
   fermata cluster start demo --on a=node1,b=node2`,
 		Args:              verb.Names("CLUSTER"),
@@ -171,15 +173,20 @@ func newClusterStartCommand(o *operator) *cobra.Command {
 			if len(where.nodes) > 0 {
 				return app.Usagef("--on %s: want GUEST=NODE; only restart and rollback take a plain NODE", where.nodes[0])
 			}
+			disks, err := loading.value()
+			if err != nil {
+				return err
+			}
 			return o.changeCluster(c.Context(), "start cluster "+args[0],
 				"the start is abandoned, and guests that run already keep running",
 				func(ctx context.Context, conn *remote.Conn) (grpc.ServerStreamingClient[api.Event], error) {
 					o.mentionCheckpoints(ctx, conn, args[0])
-					return conn.StartCluster(ctx, &api.StartClusterRequest{Name: args[0], On: where.guests})
+					return conn.StartCluster(ctx, &api.StartClusterRequest{Name: args[0], On: where.guests, Disks: disks})
 				})
 		},
 	}
 	c.Flags().StringArrayVar(&on, "on", nil, "run a guest on a node: `GUEST=NODE`[,…]")
+	loading.add(c)
 	return o.Follows(c)
 }
 

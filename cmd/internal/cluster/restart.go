@@ -31,7 +31,9 @@ The clocks of the guests continue from the time of the checkpoint. With
 --step-clock, Fermata sets the real-time clocks of all guests to the current
 time before any network traffic flows. This needs QEMU's guest agent
 (guest_agent: true in the specification). Without it, let chrony or phc2sys
-correct the clock in the guest. Monotonic clocks never jump.`,
+correct the clock in the guest. Monotonic clocks never jump.
+
+` + loadingHelp,
 		Example: `  fermata restart demo
   fermata restart demo --from demo@7 --dry-run
   fermata restart demo --on a=node3,b=node4
@@ -49,7 +51,7 @@ its guests did since the checkpoint is lost.
 Fermata first checks the nodes and reads every page of the checkpoint. Only then
 does it end the running guests. If a check fails, they keep running.
 
-For --from, --on and --step-clock, see "fermata restart --help".`,
+For --from, --on, --step-clock and lazy disks, see "fermata restart --help".`,
 		Example: `  fermata rollback demo
   fermata rollback demo --from 7 --dry-run`,
 	}, true)
@@ -61,6 +63,7 @@ For --from, --on and --step-clock, see "fermata restart --help".`,
 func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Command {
 	var from string
 	var on []string
+	var loading loadingFlags
 	var dryRun, stepClock bool
 	c.Args = verb.Names("CLUSTER")
 	c.ValidArgsFunction = o.completeClusters
@@ -72,8 +75,13 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 		if err := checkFrom(args[0], from); err != nil {
 			return err
 		}
+		disks, err := loading.value()
+		if err != nil {
+			return err
+		}
 		req := &api.RestartRequest{
 			Cluster: args[0], From: from, On: where.guests, Nodes: where.nodes, DryRun: dryRun, Rollback: rollback, StepClock: stepClock,
+			Disks: disks,
 		}
 		o.Env.OnInterrupt("the " + cmd.Name() + " is abandoned, and guests that run already keep running")
 		return o.putBack(cmd.Context(), cmd.Name()+" "+args[0], req)
@@ -81,6 +89,7 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 	c.Flags().StringVar(&from, "from", "latest", "`checkpoint` ID or epoch")
 	c.Flags().StringArrayVar(&on, "on", nil, "place guests: `GUEST=NODE`[,…] or NODE[,…]")
 	c.Flags().BoolVar(&stepClock, "step-clock", false, "set the guests' clocks to the current time")
+	loading.add(c)
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "check everything and show the placement only")
 	if err := c.RegisterFlagCompletionFunc("from", o.completeFrom); err != nil {
 		panic(err) // the flag is defined above

@@ -37,6 +37,7 @@ type Agent struct {
 	DrainBudget time.Duration `yaml:"drain_budget"`
 	ConsoleMiB  int64         `yaml:"console_mib"`
 	ScratchMiB  int64         `yaml:"scratch_mib"`
+	LazyMiBPerS int64         `yaml:"lazy_mib_per_s"`
 
 	FabricPlaintext bool `yaml:"fabric_plaintext"`
 	NoPacing        bool `yaml:"no_pacing"`

@@ -34,7 +34,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		Coordinators: f.Coordinators, Plaintext: f.Plaintext,
 		MemoryBytes: f.MemoryMiB << 20, AgentBytes: f.AgentMiB << 20, CaptureBytes: f.CaptureMiB << 20,
 		QEMU: f.QEMU, ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
-		NoPacing: f.NoPacing, NoReferences: f.NoReferences,
+		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
 		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
 		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),
 	}

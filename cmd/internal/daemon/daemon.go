@@ -24,6 +24,7 @@ func Commands(env *app.Env) []*cobra.Command {
 		newLabCommand(env),
 		newWatchdogCommand(env),
 		newDataPlaneCommand(),
+		newFillerCommand(),
 	}
 }
 

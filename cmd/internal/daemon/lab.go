@@ -78,6 +78,7 @@ bridges to one network. A specification can use it as an uplink or a bridge.
 	f.BoolVar(&cfg.FabricPlaintext, "fabric-plaintext", false, "connect the nodes without TLS")
 	f.BoolVar(&cfg.NoPacing, "no-pacing", false, "store checkpoints without yielding to guests")
 	f.BoolVar(&cfg.NoReferences, "no-references", false, "store pages that files of base images contain")
+	f.Int64Var(&cfg.LazyMiBPerS, "lazy-rate", 0, "limit for copying lazy disks, in `MiB` per second")
 	f.BoolVar(&cfg.Encrypt, "encrypt", false, "encrypt checkpoints with DIR/repository.key")
 	f.Int64Var(&cfg.NodeMemoryMiB, "node-memory", 4096, "each node's memory for guests, in `MiB`")
 	f.Int64Var(&cfg.NodeCaptureMiB, "node-capture", 1024, "each node's memory for copies, in `MiB`")

@@ -58,6 +58,7 @@ type Config struct {
 
 	NodeMemoryMiB  int64 // each node's memory for guests; default 4096
 	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024
+	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
 
 	Exe      string // the fermata binary; default: this one
 	LogLevel string // log level of the daemons; default info
@@ -321,6 +322,8 @@ type agentSettings struct {
 	NoPacing        bool `yaml:"no_pacing,omitempty"`
 	NoReferences    bool `yaml:"no_references,omitempty"`
 
+	LazyMiBPerS int64 `yaml:"lazy_mib_per_s,omitempty"`
+
 	AllowedPaths []string `yaml:"allowed_paths"`
 }
 
@@ -338,7 +341,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 		Coordinators: []string{address(hubAddress(), portCoordinator)},
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
-		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences,
+		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences, LazyMiBPerS: l.cfg.LazyMiBPerS,
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},

@@ -59,6 +59,8 @@ type Guest struct {
 	Epoch  uint64  `json:"epoch"`  // epoch in which its present incarnation began
 	Reason string  `json:"reason"` // why it has ended or is paused
 	Ended  Instant `json:"ended"`  // null if it has not ended, or if the time is unknown
+
+	DiskMissingBytes uint64 `json:"disk_missing_bytes"` // data of lazy disks that its node has not copied yet
 }
 
 // NIC is one network card of a guest, with the fabric's counters.
@@ -127,7 +129,7 @@ func ofGuest(m *api.GuestStatus) Guest {
 		Adopted:     m.GetAdopted(),
 		NICs:        collect(m.GetNics(), ofNIC, func(n NIC) string { return n.Name }),
 
-		Epoch: m.GetEpoch(), Reason: m.GetReason(), Ended: instant(m.GetEndedUnixNs()),
+		Epoch: m.GetEpoch(), Reason: m.GetReason(), Ended: instant(m.GetEndedUnixNs()), DiskMissingBytes: m.GetDiskMissingBytes(),
 	}
 }
 
@@ -226,8 +228,12 @@ func writeGuests(w io.Writer, guests []Guest) error {
 	return section(w, rows)
 }
 
-// why returns why the guest has ended or is paused and, if known, when it ended.
+// why returns why the guest has ended or is paused and, if known, when it ended. For other guests,
+// it says how much of their disks is missing.
 func (g Guest) why() string {
+	if g.Reason == "" && g.DiskMissingBytes > 0 {
+		return "lazy disks: " + render.Bytes(g.DiskMissingBytes) + " missing"
+	}
 	if g.Ended.IsZero() {
 		return g.Reason
 	}

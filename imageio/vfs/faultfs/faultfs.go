@@ -2,7 +2,7 @@
 // through FUSE, so that programs meet errors, delays, short writes and hangs in their system
 // calls, as they do in production.
 //
-// Only tests import it. It needs root and /dev/fuse.
+// Only tests and experiments import it. It needs root and /dev/fuse.
 package faultfs
 
 import (
@@ -51,17 +51,19 @@ type FS struct {
 
 	mu    sync.Mutex
 	rule  func(op Op, name string) Fault // guarded by mu; nil: no faults
+	bytes map[Op]int64                   // guarded by mu
 	ops   map[Op]int                     // guarded by mu
 	delay time.Duration                  // guarded by mu
-	rate  int64                          // guarded by mu; bytes a second of writes; 0: no limit
-	busy  time.Time                      // guarded by mu; when the writes so far are done at this rate
+	rated Op                             // guarded by mu; the operations that rate limits
+	rate  int64                          // guarded by mu; bytes a second; 0: no limit
+	busy  time.Time                      // guarded by mu; when the operations so far are done at this rate
 }
 
 // Mount mounts the directory backing at the directory point. Callers must call Unmount. If
 // this process is killed first, a watcher unmounts the directory and terminates all processes
 // that have a file open there.
 func Mount(backing, point string) (*FS, error) {
-	f := &FS{closed: make(chan struct{}), ops: map[Op]int{}}
+	f := &FS{closed: make(chan struct{}), ops: map[Op]int{}, bytes: map[Op]int64{}}
 	root := &fs.LoopbackRoot{Path: backing}
 	var st syscall.Stat_t
 	if err := syscall.Stat(backing, &st); err != nil {
@@ -105,7 +107,21 @@ func (f *FS) Rule(rule func(op Op, name string) Fault) {
 func (f *FS) Slow(delay time.Duration, bytesPerSecond int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.delay, f.rate, f.busy = delay, bytesPerSecond, time.Now()
+	f.delay, f.rated, f.rate, f.busy = delay, Write, bytesPerSecond, time.Now()
+}
+
+// SlowReads limits the bytes per second of all reads together, instead of those of writes.
+func (f *FS) SlowReads(bytesPerSecond int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.rated, f.rate, f.busy = Read, bytesPerSecond, time.Now()
+}
+
+// Bytes returns how many bytes the operations of a kind have asked for.
+func (f *FS) Bytes(op Op) int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.bytes[op]
 }
 
 // Ops returns the number of operations of a kind.
@@ -119,12 +135,13 @@ func (f *FS) Ops(op Op) int {
 func (f *FS) meet(op Op, name string, bytes int) Fault {
 	f.mu.Lock()
 	f.ops[op]++
+	f.bytes[op] += int64(bytes)
 	var fault Fault
 	if f.rule != nil {
 		fault = f.rule(op, name)
 	}
 	until := time.Now().Add(f.delay)
-	if f.rate > 0 && op == Write {
+	if f.rate > 0 && op == f.rated {
 		if f.busy.Before(time.Now()) {
 			f.busy = time.Now()
 		}

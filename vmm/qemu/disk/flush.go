@@ -84,6 +84,11 @@ func (d *Disks) Flush(ctx context.Context) error {
 		return err
 	}
 	defer d.release()
+	return d.flush(ctx)
+}
+
+// flush is Flush for a caller that holds asking.
+func (d *Disks) flush(ctx context.Context) error {
 	if err := d.connect(ctx); err != nil {
 		return err
 	}

@@ -37,6 +37,23 @@ func (d *Disks) EndFlushes(ctx context.Context) error {
 	return d.Unexport(ctx)
 }
 
+// FlushAside is like Flush, but may be called at any time. It leaves the exports only if a checkpoint
+// uses them.
+func (d *Disks) FlushAside(ctx context.Context) error {
+	if err := d.acquire(ctx); err != nil {
+		return err
+	}
+	inUse := len(d.clients) > 0
+	err := d.flush(ctx)
+	if !inUse {
+		d.disconnect()
+	}
+	if d.release(); err != nil {
+		return err
+	}
+	return d.Unexport(ctx)
+}
+
 // Unexport removes the exports of the configured disks, unless Flush uses them.
 func (d *Disks) Unexport(ctx context.Context) error {
 	if err := d.acquire(ctx); err != nil {

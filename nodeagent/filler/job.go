@@ -1,0 +1,127 @@
+// Package filler is the process that serves lazy disks to QEMU and fills them from the repository.
+// It outlives the agent, and exits when it has no job. The package also contains the agent's client.
+//
+// All state is in files: a Job in the directory of its guest, and the record of each lazyfile.File.
+// So the process may be killed at any time. QEMU holds its requests until the next one listens.
+package filler
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fermata/imageio/extent"
+	"fermata/imageio/repository"
+	"fermata/vmm/process"
+	"fermata/vmm/qemu"
+)
+
+const (
+	jobPrefix = "lazy-" // begins the name of a job's directory
+	jobName   = "job.json"
+
+	// version is that of jobs and messages.
+	version = 1
+)
+
+// Job is the order to serve one file to one guest. Several jobs may name the same read-only file.
+type Job struct {
+	Version  int            `json:"version"` // set by Submit
+	Disk     string         `json:"disk"`    // name of the disk, for messages
+	Path     string         `json:"path"`    // of a file for which lazyfile.Begin was called
+	Writable bool           `json:"writable"`
+	Image    repository.Ref `json:"image"`
+	Packs    []string       `json:"packs"`
+	// Bases has the paths of base images outside the repository that the agent has allowed, by their
+	// SHA-256 in hexadecimal digits. Pages of the image may be references into them.
+	Bases map[string]string `json:"bases"`
+	// The file holds these Parts of the image one after the other, from the offset Start.
+	Start int64           `json:"start"`
+	Parts []extent.Extent `json:"parts"`
+}
+
+// Submit stores the job in the directory of its guest. It returns the job's own directory, which is
+// the qemu.Image.Server of the file. To end the job, remove that directory.
+func (j Job) Submit(guestDir string) (dir string, err error) {
+	j.Version = version
+	data, err := json.Marshal(j)
+	if err != nil {
+		return "", err
+	}
+	dir = filepath.Join(guestDir, jobPrefix+rand.Text()) // never the name of an earlier incarnation's job
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	// QEMU reaches the socket through a descriptor of this directory. Only root may enter its parent.
+	path := filepath.Join(dir, jobName)
+	if err := errors.Join(os.Chmod(dir, 0o711), os.WriteFile(path+".tmp", data, 0o600)); err != nil {
+		return "", err
+	}
+	return dir, os.Rename(path+".tmp", path)
+}
+
+func readJob(dir string) (j Job, err error) {
+	data, err := os.ReadFile(filepath.Join(dir, jobName))
+	if err == nil {
+		err = json.Unmarshal(data, &j)
+	}
+	if err == nil && j.Version != version {
+		err = fmt.Errorf("job %s has version %d, but this program supports only %d", dir, j.Version, version)
+	}
+	return j, err
+}
+
+// JobsOf returns the directories of a guest's jobs. A guest whose QEMU has ended has none.
+func JobsOf(guestDir string) (dirs []string, err error) {
+	entries, err := os.ReadDir(guestDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), jobPrefix) {
+			continue
+		}
+		dir := filepath.Join(guestDir, e.Name())
+		if _, err := os.Stat(filepath.Join(dir, jobName)); !errors.Is(err, fs.ErrNotExist) {
+			dirs = append(dirs, dir)
+		}
+	}
+	if len(dirs) > 0 && hasEnded(guestDir) {
+		return nil, nil
+	}
+	return dirs, nil
+}
+
+// hasEnded reports whether a guest's QEMU was launched, and has certainly ended.
+func hasEnded(guestDir string) bool {
+	state, err := qemu.ReadState(guestDir)
+	if err != nil {
+		return false
+	}
+	now, err := process.Identify(state.PID)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && now != state.Process()
+}
+
+// allJobs returns the directories of the jobs of all guests below dir.
+func allJobs(dir string) (dirs []string, err error) {
+	guests, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, g := range guests {
+		if !g.IsDir() {
+			continue
+		}
+		some, err := JobsOf(filepath.Join(dir, g.Name()))
+		if err != nil {
+			return nil, err
+		}
+		dirs = append(dirs, some...)
+	}
+	return dirs, nil
+}

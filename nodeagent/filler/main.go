@@ -1,0 +1,164 @@
+package filler
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
+
+	"fermata/imageio/basefile"
+	"fermata/imageio/damage"
+	"fermata/nodeagent/lazyfile"
+	"fermata/protocol/text"
+	"fermata/vmm/qmp"
+)
+
+const (
+	// scanEvery is the interval at which the process looks at its jobs while no agent calls.
+	scanEvery = time.Second
+	// maxSettings limits the memory for a call, bytes.
+	maxSettings = 64 << 10
+)
+
+// server is the state of the process.
+//
+// Concurrency: owned by the goroutine of Main.
+type server struct {
+	guestsDir string
+	log       hclog.Logger
+	library   *library
+	pacer     *pacer
+	exports   map[string]*export // by the directory of the job
+}
+
+// Main is the main function of the process. It serves the jobs of the guests below guestsDir, and
+// returns when there are none. The process must then exit, because reads from a repository that hangs
+// may be left. Main ignores the signals that end an agent.
+func Main(ctx context.Context, guestsDir string) error {
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	// The descriptor is never closed, so the lock lasts as long as any thread of the process.
+	path := beside(guestsDir, lockName)
+	lock, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o600)
+	if err == nil {
+		err = unix.FcntlFlock(uintptr(lock), unix.F_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	}
+	if err != nil {
+		return fmt.Errorf("lock %s: %w", path, err)
+	}
+	l, err := listen(beside(guestsDir, socketName))
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	s := &server{
+		guestsDir: guestsDir, log: hclog.New(&hclog.LoggerOptions{Name: Verb, Output: os.Stderr}),
+		library: &library{}, pacer: newPacer(), exports: map[string]*export{},
+	}
+	for {
+		switch reports, err := s.turn(ctx, l); {
+		case err != nil: // guests depend on this process, so it does not give up
+			s.log.Error("cannot look for new jobs", "error", err)
+			time.Sleep(scanEvery)
+		case len(reports) == 0:
+			return os.RemoveAll(beside(guestsDir, socketName))
+		}
+	}
+}
+
+// listen replaces the socket of an earlier process.
+func listen(path string) (*net.UnixListener, error) {
+	if err := os.RemoveAll(path); err != nil {
+		return nil, err
+	}
+	return qmp.Listen(path)
+}
+
+// turn waits for a call, at most scanEvery. Then it scans the jobs, and answers the call.
+func (s *server) turn(ctx context.Context, l *net.UnixListener) (map[string]Report, error) {
+	if err := l.SetDeadline(time.Now().Add(scanEvery)); err != nil {
+		return nil, err
+	}
+	conn, err := l.Accept()
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return s.scan(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(callBudget)) // fails only after Close
+	var settings Settings
+	if json.NewDecoder(io.LimitReader(conn, maxSettings)).Decode(&settings) != nil {
+		return s.scan(ctx) // the agent has died or hangs
+	}
+	s.library.configure(settings)
+	s.pacer.configure(settings)
+	reports, err := s.scan(ctx)
+	if err == nil {
+		_ = json.NewEncoder(conn).Encode(answer{Version: version, Jobs: reports}) // as above
+	}
+	return reports, err
+}
+
+// scan ends the exports whose jobs are gone, begins new ones, and reports on all jobs.
+func (s *server) scan(ctx context.Context) (map[string]Report, error) {
+	dirs, err := allJobs(s.guestsDir)
+	if err != nil {
+		return nil, err
+	}
+	for dir, e := range s.exports {
+		if !slices.Contains(dirs, dir) {
+			e.end()
+			delete(s.exports, dir)
+		}
+	}
+	reports := map[string]Report{}
+	for _, dir := range dirs {
+		if s.exports[dir] == nil {
+			job, err := readJob(dir)
+			if err == nil {
+				err = s.begin(ctx, dir, job)
+			}
+			if err != nil {
+				reports[dir] = Report{Disk: job.Disk, Writable: job.Writable, Problem: explain(err)}
+				continue
+			}
+		}
+		e := s.exports[dir]
+		status := e.file.Status()
+		reports[dir] = Report{
+			Disk: e.job.Disk, Writable: e.job.Writable, Served: true,
+			Complete: status.State == lazyfile.Complete, MissingBytes: status.MissingBytes, Problem: explain(status.Problem),
+			Dormant: !e.job.Writable && status.Waiting == 0 && errors.Is(status.Problem, damage.ErrCorrupt),
+		}
+	}
+	return reports, nil
+}
+
+// explain describes the problem of a job, with the way out.
+func explain(err error) string {
+	advice := "check the repository's file system"
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
+		advice = "free some space below the agent's state_dir"
+	case errors.Is(err, damage.ErrCorrupt):
+		advice = "repair the repository, or roll back to another checkpoint"
+	case errors.Is(err, basefile.ErrUnusable):
+		advice = "put that file back"
+	case errors.Is(err, lazyfile.ErrBroken):
+		advice = "roll back to a checkpoint"
+	}
+	return text.OneLine(err) + "; " + advice
+}

@@ -1,0 +1,236 @@
+package filler
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"io"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"fermata/imageio/basefile"
+	"fermata/imageio/extent"
+	"fermata/imageio/repository"
+	"fermata/imageio/seal"
+	"fermata/nodeagent/lazyfile"
+)
+
+// file is a lazy file with its source, which is an image in the repository.
+type file struct {
+	*lazyfile.File
+	*pacer
+	image repository.Ref
+	parts []part
+	stop  context.CancelFunc // ends Run; nil before the first join
+
+	mu sync.Mutex
+	// users has the packs of each job. Those of a job that has ended may be pruned. Guarded by mu.
+	users []*packSet
+}
+
+// part is a part of an image, and its offset in the file.
+type part struct {
+	extent.Extent
+	at int64
+}
+
+func openFile(job Job, p *pacer) (_ *file, err error) {
+	f := &file{pacer: p, image: job.Image}
+	at := job.Start
+	for _, e := range job.Parts {
+		f.parts = append(f.parts, part{e, at})
+		at += e.Len
+	}
+	f.File, err = lazyfile.Open(job.Path, f)
+	return f, err
+}
+
+// join adds a job with these packs. The first one starts to fill the file.
+func (f *file) join(ctx context.Context, packs *packSet) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.users = append(f.users, packs)
+	if f.stop == nil {
+		ctx, f.stop = context.WithCancel(ctx)
+		go f.Run(ctx) // nobody waits for it, because it may hang with the repository
+	}
+}
+
+// leave removes a job with these packs, if there is one. It closes a file without jobs.
+func (f *file) leave(packs *packSet) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if i := slices.Index(f.users, packs); i >= 0 {
+		f.users = slices.Delete(f.users, i, i+1)
+	}
+	if len(f.users) > 0 {
+		return
+	}
+	if f.stop != nil {
+		f.stop()
+	}
+	f.Close()
+}
+
+// rotate makes the next fetch use the packs of another job, which may hold an intact copy.
+func (f *file) rotate() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.users) > 1 {
+		f.users = append(f.users[1:], f.users[0])
+	}
+}
+
+// packs returns the packs of one of the jobs, or nil.
+func (f *file) packs() *packSet {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.users) == 0 {
+		return nil
+	}
+	return f.users[0]
+}
+
+// Fetch implements lazyfile.Source.
+func (f *file) Fetch(ctx context.Context, p []byte, off int64, urgent bool) error {
+	if urgent {
+		f.noteDemand()
+	}
+	packs := f.packs()
+	if packs == nil {
+		return context.Canceled
+	}
+	image, err := packs.open(ctx, f.image)
+	if err == nil {
+		err = f.read(ctx, image, p, off)
+	}
+	if err != nil && ctx.Err() == nil {
+		packs.suspect.Store(true)
+		f.rotate()
+	}
+	return err
+}
+
+// read reads the content of the file at off from the image.
+func (f *file) read(ctx context.Context, image *repository.Opened, p []byte, off int64) error {
+	wanted := extent.Extent{Off: off, Len: int64(len(p))}
+	first := sort.Search(len(f.parts), func(i int) bool { return f.parts[i].at+f.parts[i].Len > off })
+	for _, part := range f.parts[first:] {
+		e := wanted.Intersect(extent.Extent{Off: part.at, Len: part.Len})
+		if e.Empty() {
+			break
+		}
+		// The last cluster may reach beyond the end of the image.
+		if _, err := image.ReadAt(ctx, p[e.Off-off:e.End()-off], part.Off+e.Off-part.at); err != nil && err != io.EOF {
+			return err
+		}
+	}
+	return nil
+}
+
+// library opens the repository, and base images outside it.
+//
+// Concurrency: safe for use by several goroutines.
+type library struct {
+	settings atomic.Pointer[Settings] // the newest that name a repository
+	places   sync.Map                 // Job.Bases of all jobs
+	files    basefile.Local
+}
+
+func (l *library) allow(bases map[string]string) {
+	for sum, path := range bases {
+		l.places.Store(sum, path)
+	}
+}
+
+// Open implements basefile.Finder. It never follows a path that the repository names.
+func (l *library) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
+	path, ok := l.places.Load(hex.EncodeToString(f.SHA256[:]))
+	if !ok {
+		return nil, errors.New("the agent has not found it")
+	}
+	f.Path = path.(string)
+	return l.files.Open(ctx, f)
+}
+
+// Find implements basefile.Finder. The agent has searched already.
+func (l *library) Find(context.Context, basefile.File) error { return nil }
+
+func (l *library) configure(s Settings) {
+	if s.Repository != "" {
+		l.settings.Store(&s)
+	}
+}
+
+func (l *library) reader(ctx context.Context, packs []string) (*repository.Reader, error) {
+	s := l.settings.Load()
+	if s == nil {
+		return nil, errors.New("the agent has not opened the repository yet")
+	}
+	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1} // package lazyfile repeats what has failed
+	if s.Key != "" {
+		key, err := seal.ParseKey([]byte(s.Key))
+		if err != nil {
+			return nil, err
+		}
+		cfg.Key = &key
+	}
+	repo, err := repository.Open(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return repo.NewReader(ctx, packs)
+}
+
+// A reader remembers which packs it could not read. After an error it is therefore replaced, but not
+// before reopenPause and reopenFactor times as long as it took to open it.
+const (
+	reopenPause  = 500 * time.Millisecond
+	reopenFactor = 10
+)
+
+// packSet reads the images in some packs. The guests of a cluster share one, with its index.
+//
+// Concurrency: safe for use by several goroutines.
+type packSet struct {
+	library *library
+	names   []string
+	suspect atomic.Bool // a read has failed
+
+	opening *semaphore.Weighted // weight 1; guards the fields below
+	reader  *repository.Reader  // nil until it could be opened
+	failure error               // of the last attempt to open it
+	next    time.Time           // earliest time of the next attempt
+	images  map[repository.Ref]*repository.Opened
+}
+
+func newPackSet(l *library, names []string) *packSet {
+	return &packSet{library: l, names: names, opening: semaphore.NewWeighted(1)}
+}
+
+func (s *packSet) open(ctx context.Context, ref repository.Ref) (image *repository.Opened, err error) {
+	if err := s.opening.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer s.opening.Release(1)
+	if begun := time.Now(); begun.After(s.next) && (s.suspect.Swap(false) || s.reader == nil) {
+		var reader *repository.Reader
+		if reader, s.failure = s.library.reader(context.WithoutCancel(ctx), s.names); s.failure == nil {
+			s.reader, s.images = reader, map[repository.Ref]*repository.Opened{}
+		}
+		// An attempt that has hung says nothing about the cost of the next one.
+		s.next = time.Now().Add(min(reopenPause+reopenFactor*time.Since(begun), callBudget))
+	}
+	if s.reader == nil {
+		return nil, s.failure
+	}
+	if s.images[ref] == nil {
+		s.images[ref], err = s.reader.Open(ctx, ref)
+	}
+	return s.images[ref], err
+}
