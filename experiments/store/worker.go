@@ -25,7 +25,7 @@ import (
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
-	"fermata/nodeagent/capture"
+	"fermata/vmm/descriptor"
 )
 
 // workerArg is the first argument of worker processes, which are measured: worker JOB REPOSITORY
@@ -127,7 +127,7 @@ func mapped(path string) (m memory, unmap func() error, err error) {
 	if err != nil {
 		return m, nil, err
 	}
-	if m.data, err = capture.Data(f, 0, info.Size()); err != nil {
+	if m.data, err = descriptor.Data(f, 0, info.Size()); err != nil {
 		return m, nil, err
 	}
 	if m.bytes, err = unix.Mmap(int(f.Fd()), 0, int(info.Size()), unix.PROT_READ, unix.MAP_SHARED); err != nil {

@@ -11,6 +11,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/storage"
+	"fermata/vmm/descriptor"
 )
 
 // File describes what a Copier copies: a file or a part of one.
@@ -129,7 +130,7 @@ func (c *Copier) take(ctx context.Context, hidden extent.Set) (fits bool, err er
 	if !errors.Is(err, ErrOverBudget) {
 		return err == nil, err
 	}
-	data, err := Data(f, c.file.Offset, size)
+	data, err := descriptor.Data(f, c.file.Offset, size)
 	if err != nil {
 		return false, err
 	}
@@ -145,7 +146,7 @@ func wholeSize(f *os.File, trim bool) (int64, error) {
 	if !trim {
 		return fi.Size(), nil
 	}
-	data, err := Data(f, 0, fi.Size())
+	data, err := descriptor.Data(f, 0, fi.Size())
 	if err != nil {
 		return 0, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/object"
+	"fermata/vmm/descriptor"
 	"fermata/vmm/uffd"
 )
 
@@ -152,7 +153,7 @@ func (r *region) touch(set extent.Set, n uint64) {
 
 // findData records which chunks are not holes.
 func (r *region) findData() error {
-	data, err := Data(r.file, r.base, r.size)
+	data, err := descriptor.Data(r.file, r.base, r.size)
 	if err != nil {
 		return err
 	}

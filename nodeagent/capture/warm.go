@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/extent"
+	"fermata/vmm/descriptor"
 )
 
 // Warm is memory for a later copy of a guest's memory, populated while the guest runs. The first
@@ -33,7 +34,7 @@ func (b *Budget) Warm(ctx context.Context, f *os.File, size int64) (*Warm, error
 	if err != nil {
 		return nil, err
 	}
-	data, err := Data(f, 0, size)
+	data, err := descriptor.Data(f, 0, size)
 	if err == nil {
 		err = eachPiece(ctx, data, func(e extent.Extent) error {
 			// Kernels before 5.14 do not support this. The pause is then longer.
@@ -53,7 +54,7 @@ func (b *Budget) reserve(f *os.File, size int64) (_ *Warm, err error) {
 	if size%pageBytes != 0 || size == 0 {
 		return nil, fmt.Errorf("copy %d bytes of %s: not whole pages", size, f.Name())
 	}
-	data, err := Data(f, 0, size)
+	data, err := descriptor.Data(f, 0, size)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func (w *Warm) Copy(ctx context.Context, f *os.File, hidden extent.Set) (_ *Copy
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	data, err := Data(f, 0, w.size)
+	data, err := descriptor.Data(f, 0, w.size)
 	if err != nil {
 		return nil, err
 	}

@@ -3,8 +3,6 @@ package hostfile
 import (
 	"context"
 	"io"
-	"path/filepath"
-	"strings"
 
 	"fermata/protocol/fault"
 	"fermata/vmm/qcow2"
@@ -61,27 +59,11 @@ func (f *Files) openChainAt(ctx context.Context, path string, format qemu.DiskFo
 		if h.Backing == "" {
 			return top, nil
 		}
-		if format = qemu.DiskFormat(h.BackingFormat); format != qemu.Raw && format != qemu.QCOW2 {
-			return top, fault.New(fault.Invalid, "%s has backing file %s of format %q, want raw or qcow2; set the format with: qemu-img rebase -u -F FORMAT -b %s %s",
-				path, h.Backing, h.BackingFormat, h.Backing, path)
+		if path, err = h.BackingPath(path); err != nil {
+			return top, fault.Wrap(fault.Invalid, err, "")
 		}
-		if path, err = below(path, h.Backing); err != nil {
-			return top, err
-		}
+		format = qemu.DiskFormat(h.BackingFormat)
 	}
-}
-
-// below returns the path of a backing file that the image at path calls name.
-func below(path, name string) (string, error) {
-	if filepath.IsAbs(name) {
-		return filepath.Clean(name), nil
-	}
-	// If there is a colon before the first slash, QEMU takes the part before it for a protocol
-	// (path_has_protocol in block.c).
-	if first, _, _ := strings.Cut(name, "/"); strings.Contains(first, ":") {
-		return "", fault.New(fault.Invalid, "%s has backing file %s, which is not a file", path, name)
-	}
-	return filepath.Join(filepath.Dir(path), name), nil
 }
 
 func readHeader(r io.ReaderAt) (qcow2.Header, error) {

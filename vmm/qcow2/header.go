@@ -1,6 +1,6 @@
 // Package qcow2 reads the headers of qcow2 disk images, so that we can check an
 // untrusted image before QEMU opens it. It also writes overlays: images that hold a part
-// of a disk, above a backing file with the rest.
+// of a disk, above a backing file with the rest. A Reader reads the disk in an image.
 //
 // A header can name other files on the host: a backing file, which QEMU reads, and an
 // external data file, which QEMU reads and writes. The author of the image chooses
@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 )
 
@@ -90,9 +91,12 @@ func Read(r io.ReaderAt) (Header, error) {
 	return decode(cluster[:n], 1<<bits)
 }
 
+// HasMagic reports whether b begins like a qcow2 image.
+func HasMagic(b []byte) bool { return len(b) >= len(magic) && string(b[:len(magic)]) == magic }
+
 // clusterBits returns the binary logarithm of the image's cluster size.
 func clusterBits(b []byte) (uint32, error) {
-	if len(b) < headerV2 || string(b[:4]) != magic {
+	if len(b) < headerV2 || !HasMagic(b) {
 		return 0, fmt.Errorf("%w: the file is too short or does not begin with %q", ErrCorrupt, magic)
 	}
 	bits := binary.BigEndian.Uint32(b[20:])
@@ -193,4 +197,22 @@ func (h Header) Check() error {
 		return fmt.Errorf("%w: it uses unknown features, %#x", ErrRefused, h.Incompatible&^allowedFeatures)
 	}
 	return nil
+}
+
+// BackingPath returns the path of the backing file of the image at path. It refuses a backing file
+// that is not a file, or whose format is not given as raw or qcow2.
+func (h Header) BackingPath(path string) (string, error) {
+	if h.BackingFormat != "raw" && h.BackingFormat != "qcow2" {
+		return "", fmt.Errorf("%s has backing file %s of format %q, want raw or qcow2; set the format with: qemu-img rebase -u -F FORMAT -b %s %s",
+			path, h.Backing, h.BackingFormat, h.Backing, path)
+	}
+	if filepath.IsAbs(h.Backing) {
+		return filepath.Clean(h.Backing), nil
+	}
+	// If there is a colon before the first slash, QEMU takes the part before it for a protocol
+	// (path_has_protocol in block.c).
+	if first, _, _ := strings.Cut(h.Backing, "/"); strings.Contains(first, ":") {
+		return "", fmt.Errorf("%s has backing file %s, which is not a file", path, h.Backing)
+	}
+	return filepath.Join(filepath.Dir(path), h.Backing), nil
 }

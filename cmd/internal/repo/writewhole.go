@@ -17,7 +17,12 @@ import (
 // writeWhole creates a file that appears at path only when it is complete and durable. It
 // never replaces an existing file. write gets a temporary file named path.part. If a process
 // is killed and leaves that file behind, the next call reuses it.
-func writeWhole(path string, write func(io.Writer) error) (err error) {
+func writeWhole(path string, write func(io.Writer) error) error {
+	return writeWholeFile(path, func(f *os.File) error { return write(f) })
+}
+
+// writeWholeFile is like writeWhole, for content that is not written from front to back.
+func writeWholeFile(path string, write func(*os.File) error) (err error) {
 	if err := checkAbsent(path); err != nil {
 		return err
 	}

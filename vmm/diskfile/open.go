@@ -1,0 +1,167 @@
+package diskfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/vmm/qcow2"
+)
+
+// Errors of this package, for errors.Is.
+var (
+	// ErrAmbiguous: the caller has to name the format of an image.
+	ErrAmbiguous = errors.New("its format is not certain")
+	// ErrInUse: somebody writes to an image.
+	ErrInUse = errors.New("in use")
+)
+
+// maxChain bounds the files of a chain, and so ends one that forms a loop.
+const maxChain = 256
+
+// Chain is a disk whose files Open has opened.
+type Chain struct {
+	*Disk
+	Layers []Layer // the topmost first
+
+	opened []fs.FileInfo // of each layer, when it was opened
+}
+
+// Open opens an image and its backing files, wherever they are. Until Close, QEMU and its tools
+// refuse to write to them.
+//
+// If format is empty, Open recognises it where a mistake cannot reveal another file: a guest can
+// write a qcow2 header to its raw disk, and name any file of the host as the backing file.
+//
+// On error: ErrAmbiguous, ErrInUse, an error of package qcow2, or that of the file system.
+func Open(path string, format Format) (*Chain, error) {
+	c := &Chain{}
+	err := c.open(path, format)
+	if err == nil {
+		c.Disk, err = Of(c.Layers)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+func (c *Chain) open(path string, format Format) error {
+	if len(c.Layers) == maxChain {
+		return fmt.Errorf("%s: more than %d images in the chain of backing files", path, maxChain)
+	}
+	// O_NONBLOCK keeps a named pipe from blocking us. O_EXCL refuses a block device that is
+	// mounted, and Linux ignores it for other files (open(2)).
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_EXCL, 0)
+	if errors.Is(err, unix.EBUSY) {
+		return fmt.Errorf("%s is %w: it is mounted, or a part of another device", path, ErrInUse)
+	}
+	if err != nil {
+		return err
+	}
+	info, err := lock(f)
+	if err == nil && format == "" {
+		format, err = recognise(f, info)
+	}
+	c.Layers, c.opened = append(c.Layers, Layer{f, format}), append(c.opened, info)
+	if err != nil || format != QCOW2 {
+		return err
+	}
+	h, err := qcow2.Read(f)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	if h.Backing == "" {
+		return nil
+	}
+	if path, err = h.BackingPath(path); err != nil {
+		return err
+	}
+	return c.open(path, Format(h.BackingFormat))
+}
+
+// QEMU holds a shared lock on one byte of an image while it may write, and on another one while
+// nobody else may (raw_apply_lock_bytes in block/file-posix.c).
+const (
+	writesByte        = 101
+	forbidsWritesByte = 201
+)
+
+// lock checks that f can be an image, and excludes writers in the way that QEMU does. On a file
+// system without locks, only Unchanged notices them.
+func lock(f *os.File) (fs.FileInfo, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() && info.Mode().Type() != fs.ModeDevice {
+		return nil, fmt.Errorf("%s is neither a file nor a block device", f.Name())
+	}
+	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: forbidsWritesByte, Len: 1})
+	writer := unix.Flock_t{Type: unix.F_WRLCK, Start: writesByte, Len: 1}
+	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &writer) == nil && writer.Type != unix.F_UNLCK {
+		return nil, fmt.Errorf("%s is %w: QEMU or one of its tools has opened it for writing", f.Name(), ErrInUse)
+	}
+	return info, nil
+}
+
+// foreign lists how files begin that are easily mistaken for raw images.
+var foreign = []struct{ magic, what string }{
+	{"KDMV", "VMDK"}, {"# Disk DescriptorFile", "VMDK"}, {"vhdxfile", "VHDX"}, {"conectix", "VHD"},
+	{"<<< ", "VDI"}, {"QED\x00", "QED"},
+	{"\x1f\x8b\x08", "gzip"}, {"\xfd7zXZ", "xz"}, {"\x28\xb5\x2f\xfd", "zstd"}, {"BZh", "bzip2"},
+}
+
+func recognise(f *os.File, info fs.FileInfo) (Format, error) {
+	head := make([]byte, 32)
+	if _, err := f.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	for _, other := range foreign {
+		if strings.HasPrefix(string(head), other.magic) {
+			return "", fmt.Errorf("%s looks like %s, which you have to convert or unpack first, so %w", f.Name(), other.what, ErrAmbiguous)
+		}
+	}
+	extension := filepath.Ext(f.Name())
+	if !qcow2.HasMagic(head) && extension != ".qcow2" {
+		return Raw, nil
+	}
+	switch h, err := qcow2.Read(f); {
+	case err != nil:
+		return "", fmt.Errorf("%s: %w, so %w", f.Name(), err, ErrAmbiguous)
+	case h.Backing != "":
+		return "", fmt.Errorf("%s has a qcow2 header that names the backing file %q, but a guest can write that to a raw disk, so %w", f.Name(), h.Backing, ErrAmbiguous)
+	case extension == ".raw" || !info.Mode().IsRegular():
+		return "", fmt.Errorf("%s has a qcow2 header, but a guest can write that to a raw disk, so %w", f.Name(), ErrAmbiguous)
+	}
+	return QCOW2, nil
+}
+
+// Unchanged returns ErrInUse if the size or the modification time of a file has changed since Open.
+func (c *Chain) Unchanged() error {
+	for i, l := range c.Layers {
+		now, err := l.File.Stat()
+		if err != nil {
+			return err
+		}
+		if was := c.opened[i]; now.Size() != was.Size() || !now.ModTime().Equal(was.ModTime()) {
+			return fmt.Errorf("%s is %w: it changed while it was read", l.File.Name(), ErrInUse)
+		}
+	}
+	return nil
+}
+
+// Close closes the files.
+func (c *Chain) Close() error {
+	var errs []error
+	for _, l := range c.Layers {
+		errs = append(errs, l.File.Close())
+	}
+	return errors.Join(errs...)
+}
