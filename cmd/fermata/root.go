@@ -106,7 +106,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op := &verb.Operator{Env: env}
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
-	inGroup(root, groupOperate, repo.Command(op))
+	inGroup(root, groupOperate, repo.ImageCommand(op), repo.Command(op))
 	inGroup(root, groupMachine, machine.Commands(env)...)
 	inGroup(root, groupDaemon, daemon.Commands(env)...)
 	root.InitDefaultCompletionCmd()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"fermata/imageio/manifest"
 )
@@ -21,6 +22,32 @@ func (e Entry) Intact() bool { return e.Err == nil && e.Damage == nil }
 
 // Clusters lists the clusters that have outcomes, sorted by name.
 func (c *Catalog) Clusters(_ context.Context) ([]string, error) {
+	all, err := c.ClustersAndImages()
+	return slices.DeleteFunc(all, func(cluster string) bool {
+		_, image := manifest.ImageName(cluster)
+		return image
+	}), err
+}
+
+// ImageNames lists, sorted, the names under which somebody has ever begun to add a base image.
+func (c *Catalog) ImageNames() (names []string, err error) {
+	for _, dir := range []string{claimsName, clusterName} {
+		all, err := c.files.List(filepath.Join(c.files.Path, dir))
+		if err != nil {
+			return nil, fmt.Errorf("images: %w", err)
+		}
+		for _, cluster := range all {
+			if name, ok := manifest.ImageName(cluster); ok {
+				names = append(names, name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), nil
+}
+
+// ClustersAndImages is like Clusters, but also lists base images; see manifest.ImageCluster.
+func (c *Catalog) ClustersAndImages() ([]string, error) {
 	names, err := c.files.List(filepath.Join(c.files.Path, clusterName))
 	if err != nil {
 		return nil, fmt.Errorf("clusters: %w", err)
@@ -122,9 +149,10 @@ func (c *Catalog) listCluster(cluster string) (epochs []uint64, damaged map[uint
 	return epochs, damaged, nil
 }
 
-// Rounds lists all rounds that have an outcome, cluster by cluster, oldest first.
-func (c *Catalog) Rounds(ctx context.Context) ([]manifest.Round, error) {
-	clusters, err := c.Clusters(ctx)
+// Rounds lists all rounds that have an outcome, cluster by cluster, oldest first. It includes those
+// of base images.
+func (c *Catalog) Rounds(_ context.Context) ([]manifest.Round, error) {
+	clusters, err := c.ClustersAndImages()
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"fermata/imageio/damage"
 	"fermata/imageio/durable"
@@ -27,8 +28,8 @@ type claim struct {
 	Packs   []string `json:"packs"`
 }
 
-// Copier replaces the node's name in the claims and packs of copies and imports, because
-// no node of a cluster makes them.
+// Copier replaces the node's name in the claims and packs of copies, imports and base images,
+// because no node of a cluster makes them.
 const Copier = "copy"
 
 // maxClaimBody has room for 1.5 million packs, which hold 100 TiB at the default size.
@@ -61,6 +62,15 @@ func (c *Catalog) Claim(e manifest.Round, node string, packs []string) error {
 	}
 	name := filepath.Join(dir, fmt.Sprintf("%0*d.%s%s", epochDigits, e.Epoch, token, claimSuffix))
 	return c.files.Write(name+durable.TempSuffix, name, data)
+}
+
+// HasClaim reports whether a round has a claim, or has begun to write one.
+func (c *Catalog) HasClaim(e manifest.Round) (bool, error) {
+	names, err := c.files.List(c.claimDir(e.Cluster))
+	return slices.ContainsFunc(names, func(name string) bool {
+		epoch, _, ok := parseClaimName(name)
+		return ok && epoch == e.Epoch
+	}), err
 }
 
 // claimContext returns the context that binds a sealed claim to its round.

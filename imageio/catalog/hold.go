@@ -23,9 +23,14 @@ const holderName = "restart"
 // On error: ErrNotFound if the checkpoint has just been deleted. After any other error
 // the packs may or may not be protected.
 func (c *Catalog) Hold(_ context.Context, m *manifest.Manifest, epoch uint64) error {
-	e, checkpoint := manifest.Round{Cluster: m.Cluster, Epoch: epoch}, m.Round()
+	return c.HoldFor(m, manifest.Round{Cluster: m.Cluster, Epoch: epoch})
+}
+
+// HoldFor is like Hold, for an incarnation of any cluster. m may be the manifest of a base image.
+func (c *Catalog) HoldFor(m *manifest.Manifest, e manifest.Round) error {
+	checkpoint := m.Round()
 	if err := c.withReserve(func() error { return c.Claim(e, holderName, m.Packs) }); err != nil {
-		return fmt.Errorf("hold checkpoint %s: %w", checkpoint, err)
+		return fmt.Errorf("hold %s: %w", checkpoint.Title(), err)
 	}
 	// Look at the outcome only after the claim is durable. A sweep that misses the claim
 	// began its second look before, so it has seen the manifest if that still exists now.
@@ -34,7 +39,7 @@ func (c *Catalog) Hold(_ context.Context, m *manifest.Manifest, epoch uint64) er
 		err = fmt.Errorf("it is %s: %w", rec.Outcome, ErrNotFound)
 	}
 	if err != nil {
-		return fmt.Errorf("hold checkpoint %s: %w", checkpoint, errors.Join(err, c.release(e)))
+		return fmt.Errorf("hold %s: %w", checkpoint.Title(), errors.Join(err, c.release(e)))
 	}
 	return nil
 }

@@ -133,6 +133,12 @@ func (c *Catalog) Abort(ctx context.Context, cluster string, epoch uint64, reaso
 	return nil
 }
 
+// GiveUp is like Abort, for a round whose packs the caller is about to free. If they have filled the
+// file system, it uses the reserve.
+func (c *Catalog) GiveUp(ctx context.Context, e manifest.Round, reason string) error {
+	return c.withReserve(func() error { return c.Abort(ctx, e.Cluster, e.Epoch, reason) })
+}
+
 // decide gives an epoch the outcome in data unless it has one. It calls check first. If an
 // outcome exists, same reports whether it is the requested one.
 func (c *Catalog) decide(ctx context.Context, e manifest.Round, data []byte, same func(Record) bool, check func() error) error {

@@ -79,7 +79,7 @@ func (c *Catalog) Look(ctx context.Context, earlier *View, without map[manifest.
 		maps.Copy(v.outcomes, earlier.outcomes)
 		maps.Copy(v.live, earlier.live)
 	}
-	clusters, err := c.Clusters(ctx)
+	clusters, err := c.ClustersAndImages()
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (c *Catalog) RemoveStale(v *View) error {
 	return errors.Join(errs...)
 }
 
-// EachManifest calls visit with the manifest of each checkpoint that is not in without.
+// EachManifest calls visit with the manifest of each checkpoint and base image that is not in without.
 func (c *Catalog) EachManifest(ctx context.Context, without map[manifest.Round]bool, visit func(*manifest.Manifest) error) error {
 	rounds, err := c.Rounds(ctx)
 	if err != nil {

@@ -17,6 +17,9 @@ const MaxBodyBytes = 64 << 20
 
 const maxTombstoneBody = 16 << 10
 
+// newestVersion is the newest version of manifests.
+const newestVersion = 3
+
 // manifestKind returns the record of a manifest of the given version. The versions differ only in
 // the kinds of images that they may list.
 func manifestKind(version uint32) frame.Kind {
@@ -25,14 +28,18 @@ func manifestKind(version uint32) frame.Kind {
 
 // version returns the first version whose readers know all images of m.
 func (m *Manifest) version() uint32 {
+	version := uint32(1)
 	for _, g := range m.Guests {
 		for _, o := range g.Objects {
-			if o.Kind == KindDiskData || o.Kind == KindDiskMap {
-				return 2
+			switch o.Kind {
+			case KindDiskBase:
+				return 3
+			case KindDiskData, KindDiskMap:
+				version = 2
 			}
 		}
 	}
-	return 1
+	return version
 }
 
 func tombstoneKind() frame.Kind {
@@ -70,8 +77,8 @@ func Encode(m *Manifest) ([]byte, error) {
 // On error: damage, or frame.ErrNewerFormat.
 func Decode(data []byte) (*Manifest, error) {
 	body, err := manifestKind(1).Decode(data)
-	if errors.Is(err, frame.ErrNewerFormat) {
-		body, err = manifestKind(2).Decode(data)
+	for version := uint32(2); version <= newestVersion && errors.Is(err, frame.ErrNewerFormat); version++ {
+		body, err = manifestKind(version).Decode(data)
 	}
 	if err != nil {
 		return nil, err

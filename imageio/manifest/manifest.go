@@ -47,6 +47,16 @@ type Guest struct {
 	Files []File `json:"files,omitempty"`
 }
 
+// Object returns the guest's image with a kind and a name.
+func (g *Guest) Object(kind Kind, name string) (_ Object, ok bool) {
+	for _, o := range g.Objects {
+		if o.Kind == kind && o.Name == name {
+			return o, true
+		}
+	}
+	return Object{}, false
+}
+
 // File identifies a file by its content.
 type File struct {
 	Disk           string `json:"disk"` // name of the guest's disk

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -116,7 +117,7 @@ func TestManifest_UnknownFieldIsIgnored(t *testing.T) {
 }
 
 func TestManifest_NewerVersionIsRefused(t *testing.T) {
-	data, err := manifestKind(3).Encode([]byte("whatever it may be"))
+	data, err := manifestKind(newestVersion + 1).Encode([]byte("whatever it may be"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,15 +164,27 @@ func TestManifest_Version2(t *testing.T) {
 	m.Guests[0].Objects = append(m.Guests[0].Objects,
 		Object{Kind: KindDiskData, Name: "root", ID: object.Sum([]byte("data")), SizeBytes: 8 << 30},
 		Object{Kind: KindDiskMap, Name: "root", ID: object.Sum([]byte("map")), SizeBytes: 16 << 10})
+	wantVersion(t, m, 2)
+}
+
+func wantVersion(t *testing.T, m *Manifest, version uint32) {
+	t.Helper()
 	data := encoded(t, m)
-	wantGolden(t, filepath.Join("version2", "manifest"), data)
-	if _, err := manifestKind(1).Decode(data); !errors.Is(err, frame.ErrNewerFormat) {
-		t.Errorf("a reader of version 1 gets %v, want ErrNewerFormat", err)
+	wantGolden(t, fmt.Sprintf("version%d/manifest", version), data)
+	if _, err := manifestKind(version - 1).Decode(data); !errors.Is(err, frame.ErrNewerFormat) {
+		t.Errorf("a reader of the version before gets %v, want ErrNewerFormat", err)
 	}
 	got, err := Decode(data)
 	if diff := cmp.Diff(m, got); err != nil || diff != "" {
 		t.Errorf("the decoded manifest differs (-want +got): %v\n%s", err, diff)
 	}
+}
+
+// Earlier readers must not take a base image for damage, or they would let operators delete it.
+func TestManifest_Version3(t *testing.T) {
+	m := sample()
+	m.Guests[0].Objects = append(m.Guests[0].Objects, Object{Kind: KindDiskBase, Name: "root", ID: object.Sum([]byte("base")), SizeBytes: 8 << 30})
+	wantVersion(t, m, 3)
 }
 
 // wantGolden compares a record with a file below testdata.

@@ -68,6 +68,9 @@ func (o Options) Validate() error {
 	errs := []error{o.Retention.Validate()}
 	for _, c := range o.Clusters {
 		errs = append(errs, manifest.ValidCluster(c))
+		if _, image := manifest.ImageName(c); image {
+			errs = append(errs, fmt.Errorf("cluster name %q: must not begin with -", c))
+		}
 	}
 	if !(o.CompactBelow >= 0 && o.CompactBelow <= 1) { // this form also refuses NaN
 		errs = append(errs, fmt.Errorf("compact below %v: want 0 to 1", o.CompactBelow))

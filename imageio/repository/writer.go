@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/imageio/catalog"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
@@ -97,6 +98,23 @@ func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 	w.finalising.SetLimit(maxFinalising)
 	for range r.cfg.Workers {
 		w.workers <- newWorker(r.cfg.RunBytes)
+	}
+	return w, nil
+}
+
+// NewCopier returns a Writer for a round that no coordinator drives. It calls Refresh. It claims the
+// round before its first pack exists, so that nobody mistakes it for the round of a coordinator that
+// has died.
+func (r *Repository) NewCopier(ctx context.Context, e manifest.Round) (*Writer, error) {
+	if err := r.Refresh(ctx); err != nil {
+		return nil, err
+	}
+	w, err := r.NewWriter(WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: catalog.Copier})
+	if err != nil {
+		return nil, err
+	}
+	if err := r.Claim(e, catalog.Copier, []string{}); err != nil {
+		return nil, errors.Join(err, w.Abort())
 	}
 	return w, nil
 }

@@ -57,6 +57,7 @@ func (o CheckOptions) reads(id pack.ID) bool {
 // CheckReport is what Check has found.
 type CheckReport struct {
 	Checkpoints int
+	Images      int    // base images
 	Packs       int    // packs that checkpoints need
 	ReadPacks   int    // packs of which every byte was read
 	Bytes       uint64 // uncompressed data that was read and found intact
@@ -70,7 +71,8 @@ type CheckReport struct {
 type CheckDamage struct {
 	Object string
 	Reason string
-	Hits   []Hit // empty if no checkpoint is affected
+	Hits   []Hit    // empty if no checkpoint is affected
+	Images []string // affected base images
 }
 
 // Hit names a checkpoint and those of its guests that cannot be restored.
@@ -80,7 +82,7 @@ type Hit struct {
 	Guests  []string // empty: the whole checkpoint
 }
 
-// Check verifies all checkpoints. Like Verify, it marks damaged packs and records which
+// Check verifies all checkpoints and base images. Like Verify, it marks damaged packs and records which
 // checkpoints they affect. The report includes damage that earlier verifications have found,
 // unless this Check reads all data. Check may run beside everything else.
 //
@@ -150,9 +152,13 @@ func (c *checked) one(ctx context.Context, r *repository.Repository, e manifest.
 			return nil // meanwhile, so its packs may be missing
 		}
 	}
-	c.report.Checkpoints++
+	if _, image := manifest.ImageName(e.Cluster); image {
+		c.report.Images++
+	} else {
+		c.report.Checkpoints++
+	}
 	if errors.Is(err, damage.ErrCorrupt) || errors.Is(err, frame.ErrNewerFormat) {
-		c.add(catalog.Damage{Object: "checkpoint " + e.String(), Reason: err.Error()}, e, true)
+		c.add(catalog.Damage{Object: e.Title(), Reason: err.Error()}, e, true)
 		return nil
 	}
 	if err != nil {
@@ -193,7 +199,11 @@ func (c *checked) add(d catalog.Damage, e manifest.Round, whole bool) {
 		c.byName[d.Object] = at
 		c.report.Damage = append(c.report.Damage, CheckDamage{Object: d.Object, Reason: d.Reason})
 	}
-	if whole || len(d.Guests) > 0 {
+	switch name, image := manifest.ImageName(e.Cluster); {
+	case !whole && len(d.Guests) == 0:
+	case image:
+		c.report.Damage[at].Images = append(c.report.Damage[at].Images, name)
+	default:
 		c.report.Damage[at].Hits = append(c.report.Damage[at].Hits, Hit{e.Cluster, e.Epoch, d.Guests})
 	}
 }

@@ -27,7 +27,7 @@ func spread(ctx context.Context, r *repository.Repository, from *manifest.Manife
 			sick[id] = true
 		}
 	}
-	clusters, err := r.Clusters(ctx)
+	clusters, err := r.ClustersAndImages()
 	if err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func (s scans) unverified() (reasons []string, changed bool) {
 // ones.
 func verifyWith(ctx context.Context, r *repository.Repository, m *manifest.Manifest, opt VerifyOptions, known scans, read func(pack.ID) bool) (VerifyReport, error) {
 	for range packstore.MaxMoves {
-		v := &verify{r: r, opt: opt, scans: known, read: read, runs: map[place]int{}, objects: map[place]int{}, bad: map[pack.ID]bool{}}
+		v := &verify{r: r, opt: opt, scans: known, read: read, runs: map[place]int{}, objects: map[place]int{}, bad: map[pack.ID]bool{}, whole: map[object.Ref]bool{}}
 		err := v.run(ctx, m)
 		var moved *packstore.MovedError
 		if !errors.As(err, &moved) {
@@ -148,11 +148,12 @@ type verify struct {
 	scans   scans
 	read    func(pack.ID) bool
 	rd      *tree.Reader
-	failed  []int            // positions in report.Damage of packs that cannot be read
-	runs    map[place]int    // from a damaged run (offset 0) to its position in report.Damage
-	objects map[place]int    // from a damaged object to its position in report.Damage
-	bad     map[pack.ID]bool // packs with damage
-	total   int64            // uncompressed bytes to read, for Progress
+	failed  []int               // positions in report.Damage of packs that cannot be read
+	runs    map[place]int       // from a damaged run (offset 0) to its position in report.Damage
+	objects map[place]int       // from a damaged object to its position in report.Damage
+	bad     map[pack.ID]bool    // packs with damage
+	whole   map[object.Ref]bool // images that follow has found intact; many guests share a base image
+	total   int64               // uncompressed bytes to read, for Progress
 	report  VerifyReport
 
 	mu      sync.Mutex
@@ -372,6 +373,9 @@ func (v *verify) scanRun(t *pack.Trailer, f vfs.File, i uint32) (badRun, error) 
 // follow walks an image of a guest and attributes lost objects to the guest. It reads pages
 // whose first copy is damaged, because other packs may hold intact copies.
 func (v *verify) follow(ctx context.Context, guest string, ref object.Ref) error {
+	if v.whole[ref] {
+		return nil
+	}
 	v.missing = nil
 	err := v.rd.Pages(ctx, ref, func(wants []tree.Want, _, _ int64) error {
 		var doubtful []tree.Want
@@ -390,6 +394,7 @@ func (v *verify) follow(ctx context.Context, guest string, ref object.Ref) error
 	case err != nil:
 		return err
 	}
+	v.whole[ref] = err == nil && len(v.missing) == 0
 	slices.SortFunc(v.missing, func(a, b lostObject) int { return bytes.Compare(a.want.ID[:], b.want.ID[:]) })
 	for _, l := range v.missing {
 		v.attribute(guest, l)

@@ -30,7 +30,7 @@ type ImageDiff struct {
 
 // Diff compares two checkpoints, of the same cluster or of different ones. It
 // returns the guests and images that differ, sorted by name. It reads only the
-// trees of images, not their pages.
+// trees of images and the maps of disks.
 //
 // On error: ErrCorrupt if a tree cannot be read.
 func Diff(ctx context.Context, r *repository.Repository, a, b *manifest.Manifest) ([]GuestDiff, error) {
@@ -104,14 +104,22 @@ func diffGuest(ctx context.Context, rdA, rdB *tree.Reader, a, b *manifest.Guest)
 		if p.b != nil {
 			d.SizeB = p.b.Size
 		}
-		if p.a != nil && p.b != nil && p.a.ID == p.b.ID {
-			continue
-		}
+		both := p.a != nil && p.b != nil
 		var err error
-		if d.ChangedBytes, err = changedBytes(ctx, rdA, rdB, p.a, p.b); err != nil {
+		switch {
+		case k.kind == manifest.KindDiskMap: // it is compared together with the disk's data
+			continue
+		case both && k.kind == manifest.KindDiskData:
+			d.ChangedBytes, err = diffDisk(ctx, rdA, rdB, a, b, k.name)
+		case !both || p.a.ID != p.b.ID:
+			d.ChangedBytes, err = changedBytes(ctx, rdA, rdB, p.a, p.b)
+		}
+		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", k.kind, k.name, err)
 		}
-		diffs = append(diffs, d)
+		if !both || d.ChangedBytes > 0 {
+			diffs = append(diffs, d)
+		}
 	}
 	slices.SortFunc(diffs, func(x, y ImageDiff) int { return cmp.Or(cmp.Compare(x.Kind, y.Kind), cmp.Compare(x.Name, y.Name)) })
 	return diffs, nil

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"time"
 
+	"fermata/imageio/baseimage"
 	"fermata/imageio/catalog"
 	"fermata/imageio/damage"
 	"fermata/imageio/frame"
@@ -16,7 +17,6 @@ import (
 	"fermata/imageio/object"
 	"fermata/imageio/packstore"
 	"fermata/imageio/repository"
-	"fermata/imageio/tree"
 )
 
 // Stats describes the contents of a repository and the space that it uses.
@@ -24,14 +24,48 @@ type Stats struct {
 	Packs        int
 	StoredBytes  uint64 // length of all packs
 	NeededBytes  uint64 // length of the packs that a checkpoint or a round in flight needs
-	RawBytes     uint64 // size of all images of all checkpoints
+	RawBytes     uint64 // size of all images of all checkpoints; each base image counts once
 	NonZeroBytes uint64 // size of their pages that are not all zeros
 	UniqueBytes  uint64 // size of the distinct pages among those
+	Parts               // of NonZeroBytes
+	Images       []ImageStats
 	Checkpoints  []CheckpointStats
 }
 
-// CheckpointStats describes the contents of one checkpoint.
+// Parts divides a number of bytes by what they belong to. Devices, boot files and frames are in none
+// of the parts.
+type Parts struct {
+	MemoryBytes uint64
+	DiskBytes   uint64 // what guests have written to their disks
+	BaseBytes   uint64 // base images in the repository
+}
+
+// Add counts bytes of an image.
+func (p *Parts) Add(kind manifest.Kind, bytes uint64) {
+	switch kind {
+	case manifest.KindMemory:
+		p.MemoryBytes += bytes
+	case manifest.KindDiskData, manifest.KindDisk:
+		p.DiskBytes += bytes
+	case manifest.KindDiskBase:
+		p.BaseBytes += bytes
+	}
+}
+
+// ImageStats describes one base image that has a name.
+type ImageStats struct {
+	Name         string
+	RawBytes     uint64
+	NonZeroBytes uint64
+	NewBytes     uint64 // size of its distinct pages that no earlier image in the list contains
+	StoredBytes  uint64 // length that it added to packs, compressed
+	Err          error  // why the image cannot be used; other fields may then be zero
+}
+
+// CheckpointStats describes the contents of one checkpoint. Its base images count only in BaseBytes
+// and, if they have no name, in NewBytes. The same holds for GuestStats.
 type CheckpointStats struct {
+	Parts        // of its pages that are not all zeros
 	Cluster      string
 	Epoch        uint64
 	Created      time.Time
@@ -39,7 +73,7 @@ type CheckpointStats struct {
 	RawBytes     uint64
 	NonZeroBytes uint64
 	UniqueBytes  uint64               // size of its distinct pages
-	NewBytes     uint64               // size of its distinct pages that no earlier checkpoint in this list contains
+	NewBytes     uint64               // size of its distinct pages that no named image or earlier checkpoint contains
 	StoredBytes  uint64               // length that its round added to packs, compressed
 	Err          error                // why the checkpoint cannot be counted; other fields may then be zero
 	Damage       *catalog.KnownDamage // what verifications have found; nil if nothing
@@ -48,6 +82,7 @@ type CheckpointStats struct {
 
 // GuestStats describes the contents of one guest in a checkpoint.
 type GuestStats struct {
+	Parts
 	Name         string
 	RawBytes     uint64
 	NonZeroBytes uint64
@@ -114,13 +149,22 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 			entries, owners = append(entries, e), append(owners, cluster)
 		}
 	}
-	var all tree.IDSet
+	images, err := baseimage.List(ctx, r)
+	if err != nil {
+		return err
+	}
+	n := &counter{r: r, bases: map[object.Ref]uint64{}}
+	for _, e := range images {
+		image := n.image(ctx, e)
+		s.Images = append(s.Images, image)
+		s.UniqueBytes += image.NewBytes
+	}
 	for i, e := range entries {
 		progress(i, len(entries))
 		c := CheckpointStats{Cluster: owners[i], Epoch: e.Epoch, Err: e.Err, Damage: e.Damage}
 		if e.Err == nil {
 			c.Created, c.Label, c.StoredBytes = time.Unix(0, e.Manifest.CreatedUnixNS).UTC(), e.Manifest.Label, e.Manifest.Stats.StoredBytes
-			c.Err = c.count(ctx, r, e.Manifest, &all)
+			c.Err = n.checkpoint(ctx, e.Manifest, &c)
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -129,9 +173,16 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 		s.RawBytes += c.RawBytes
 		s.NonZeroBytes += c.NonZeroBytes
 		s.UniqueBytes += c.NewBytes
+		s.MemoryBytes += c.MemoryBytes
+		s.DiskBytes += c.DiskBytes
+	}
+	for ref, nonZero := range n.bases {
+		s.RawBytes += uint64(ref.Size)
+		s.NonZeroBytes += nonZero
+		s.BaseBytes += nonZero
 	}
 	progress(len(entries), len(entries))
-	return nil
+	return ctx.Err()
 }
 
 // isNeeded reports whether a sweep keeps a pack.
@@ -144,51 +195,4 @@ func isNeeded(r *repository.Repository, view *catalog.View, f packstore.File) (b
 		return true, nil // the round is unknown, and may be in flight
 	}
 	return view.Outcome(round) == catalog.OutcomeNone, err
-}
-
-// count counts the pages of m in c, and adds them to all.
-func (c *CheckpointStats) count(ctx context.Context, r *repository.Repository, m *manifest.Manifest, all *tree.IDSet) error {
-	ids, err := packstore.ParseIDs(m.Packs)
-	if err != nil {
-		return err
-	}
-	rd, err := tree.Load(ctx, r.Packs, ids, tree.Nodes)
-	if err != nil {
-		return err
-	}
-	if err := rd.FirstFailed; err != nil {
-		return err
-	}
-	var distinct tree.IDSet
-	for _, g := range m.Guests {
-		gs := GuestStats{Name: g.Name}
-		var own tree.IDSet
-		for _, o := range g.Objects {
-			gs.RawBytes += o.SizeBytes
-			err := rd.EachObject(ctx, o.Ref(), tree.Traversal{Want: func(kind object.Kind, id object.ID) bool {
-				if kind != object.KindPage {
-					return false
-				}
-				gs.NonZeroBytes += object.PageBytes
-				if own.Add(id) {
-					gs.UniqueBytes += object.PageBytes
-				}
-				if distinct.Add(id) {
-					c.UniqueBytes += object.PageBytes
-				}
-				if all.Add(id) {
-					gs.NewBytes += object.PageBytes
-				}
-				return false
-			}})
-			if err != nil {
-				return fmt.Errorf("guest %s, %s %s: %w", g.Name, o.Kind, o.Name, err)
-			}
-		}
-		c.RawBytes += gs.RawBytes
-		c.NonZeroBytes += gs.NonZeroBytes
-		c.NewBytes += gs.NewBytes
-		c.Guests = append(c.Guests, gs)
-	}
-	return nil
 }

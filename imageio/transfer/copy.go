@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 
+	"fermata/imageio/baseimage"
 	"fermata/imageio/catalog"
+	"fermata/imageio/damage"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
@@ -41,9 +43,45 @@ func Copy(ctx context.Context, from, to *repository.Repository, cluster string, 
 
 func copyOne(ctx context.Context, from, to *repository.Repository, e manifest.Round, progress func(done, total int64)) (CopyReport, error) {
 	m, err := from.Manifest(ctx, e.Cluster, e.Epoch)
+	if err == nil {
+		err = refuseImage(m)
+	}
 	if err != nil {
 		return CopyReport{}, err
 	}
+	return copyAs(ctx, from, to, m, progress)
+}
+
+// refuseImage keeps a base image from being passed off as a checkpoint. With a later epoch, it would
+// take the place of the destination's image.
+func refuseImage(m *manifest.Manifest) error {
+	if name, ok := manifest.ImageName(m.Cluster); ok {
+		return damage.New("manifest", fmt.Errorf("it describes image %s, not a checkpoint", name))
+	}
+	return nil
+}
+
+// CopyImage is like Copy, for a base image.
+//
+// On error: baseimage.ErrExists if the destination has other content under that name.
+func CopyImage(ctx context.Context, from, to *repository.Repository, name string, progress func(done, total int64)) (CopyReport, error) {
+	img, err := baseimage.Find(ctx, from, name)
+	if err != nil {
+		return CopyReport{}, err
+	}
+	if there, err := baseimage.Find(ctx, to, name); err == nil && there.Ref == img.Ref {
+		return CopyReport{Present: true}, nil
+	}
+	e, err := baseimage.NextRound(ctx, to, name)
+	if err != nil {
+		return CopyReport{}, fmt.Errorf("in the destination: %w", err)
+	}
+	img.Manifest.Epoch = e.Epoch // the name has its own history there
+	return copyAs(ctx, from, to, img.Manifest, progress)
+}
+
+// copyAs copies the images of m, and commits them in the round that m names.
+func copyAs(ctx context.Context, from, to *repository.Repository, m *manifest.Manifest, progress func(done, total int64)) (CopyReport, error) {
 	rd, err := tree.Open(ctx, from.Packs, m.Packs)
 	if err != nil {
 		return CopyReport{}, err
@@ -76,20 +114,11 @@ func receive(ctx context.Context, r *repository.Repository, m *manifest.Manifest
 		}
 		return CopyReport{Present: true}, err
 	}
-	if err := r.Refresh(ctx); err != nil {
-		return report, err
-	}
-	w, err := r.NewWriter(repository.WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: catalog.Copier})
+	w, err := r.NewCopier(ctx, e)
 	if err != nil {
 		return report, err
 	}
-	// Claim the round before its first pack exists, so that nobody mistakes it for the round
-	// of a coordinator that has died.
-	err = r.Claim(e, catalog.Copier, []string{})
-	if err == nil {
-		err = fill(w)
-	}
-	if err != nil {
+	if err := fill(w); err != nil {
 		_ = w.Abort() // the first error is the cause
 		return report, err
 	}

@@ -242,6 +242,9 @@ func Import(ctx context.Context, r *repository.Repository, from io.Reader, opt I
 		return nil, CopyReport{}, fmt.Errorf("import: %w", err)
 	}
 	m, err := manifest.Decode(body)
+	if err == nil {
+		err = refuseImage(m)
+	}
 	if err != nil {
 		return nil, CopyReport{}, fmt.Errorf("import: %w", err)
 	}

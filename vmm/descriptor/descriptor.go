@@ -1,4 +1,5 @@
-// Package descriptor uses and duplicates the descriptors of open files and sockets.
+// Package descriptor uses and duplicates the descriptors of open files and sockets. It also
+// finds the holes of a file.
 //
 // Do not use os.File.Fd for that: it switches the open file to blocking mode, which affects
 // every descriptor of that open file, even in other processes.

@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
+	"fermata/imageio/baseimage"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
 	"fermata/imageio/scrub"
@@ -126,10 +127,13 @@ func newRepoStatsCommand(o *operator) *cobra.Command {
 		Short: "Show how much data each checkpoint contains",
 		Long: `Show how much memory and disk data each checkpoint and each of its guests has.
 The columns of the table are:
-  RAW       all data
+  RAW       all data, except base images
   DATA      pages that are not zero
-  DISTINCT  the same, with equal pages counted once
-  NEW       distinct pages that no earlier checkpoint has
+  MEMORY    the part of DATA that is memory
+  DISKS     the part of DATA that guests have written to disks
+  BASE      pages of base images in the repository that are not zero
+  DISTINCT  DATA, with equal pages counted once
+  NEW       distinct pages that no base image and no earlier checkpoint has
   STORED    bytes that the checkpoint added to the repository
 
 The command reads only metadata, not page data.`,
@@ -155,10 +159,10 @@ func newRepoCheckCommand(o *operator) *cobra.Command {
 	var subset string
 	c := &cobra.Command{
 		Use:   "check",
-		Short: "Verify all checkpoints",
-		Long: `Verify all checkpoints. The command checks that every pack (a file with data)
-exists and has an intact header and trailer, and that the metadata of every
-checkpoint is complete.
+		Short: "Verify all checkpoints and base images",
+		Long: `Verify all checkpoints and base images. The command checks that every pack (a
+file with data) exists and has an intact header and trailer, and that all
+metadata is complete.
 
 With --read-data, it also reads and verifies every byte of every pack. With
 --read-data-subset N/M, it reads only the Nth of M parts, so that M nightly runs
@@ -252,6 +256,7 @@ func newRepoPruneCommand(o *operator) *cobra.Command {
 		Use:   "prune",
 		Short: "Delete old checkpoints by rules and free their space",
 		Long: `Delete checkpoints by rules, and free the space that no checkpoint needs.
+Base images are always kept; see "fermata image remove".
 
 A checkpoint is kept if at least one --keep rule keeps it. Without any rule, no
 checkpoint is deleted. The newest intact checkpoint of each cluster is always
@@ -295,8 +300,8 @@ file system; rewriting needs some free space.`,
 					return o.Print(view.OfRepoPrune(plan, nil))
 				}
 				done, err := plan.Execute(ctx)
-				if err == nil && r.KeepReserve(ctx) != nil {
-					o.Env.Notice("warning: the file system has no room for the repository's reserve, which prune needs when the file system is full")
+				if err == nil {
+					o.keepReserve(ctx, r)
 				}
 				return errors.Join(err, o.Print(view.OfRepoPrune(plan, &done)))
 			})
@@ -321,17 +326,29 @@ file system; rewriting needs some free space.`,
 	})
 }
 
+// keepReserve creates the repository's reserve again, which a deletion may have used.
+func (o *operator) keepReserve(ctx context.Context, r *repository.Repository) {
+	if r.KeepReserve(ctx) != nil {
+		o.Env.Notice("warning: the file system has no room for the repository's reserve, which prune needs when the file system is full")
+	}
+}
+
 func newRepoCopyCommand(o *operator) *cobra.Command {
 	var f repositoryFlags
 	var to, cluster string
+	var images []string
 	var toKey config.Key
 	c := &cobra.Command{
 		Use:   "copy --to DIRECTORY [ID…]",
-		Short: "Copy checkpoints to another repository",
+		Short: "Copy checkpoints and base images to another repository",
 		Long: `Copy checkpoints to another repository: those that you name, all checkpoints of
 one cluster (--cluster), or all checkpoints. They keep their IDs. Data that the
 destination already has is not copied again, so an interrupted copy resumes when
 you run the command again.
+
+A checkpoint contains its base images from the repository, but not their names.
+--image copies an image with its name. If you select nothing, the command copies
+all checkpoints and all images.
 
 If the destination is encrypted, give its key with --to-key-file or
 --to-key-command.`,
@@ -351,7 +368,14 @@ If the destination is encrypted, give its key with --to-key-file or
 				if there.ID() == r.ID() {
 					return fault.New(fault.Invalid, "--to %s is the same repository", to)
 				}
-				ids, err := checkpointsToCopy(ctx, r, args, cluster)
+				var ids []verb.Checkpoint
+				selected := len(args) > 0 || cluster != ""
+				if selected || len(images) == 0 {
+					ids, err = checkpointsToCopy(ctx, r, args, cluster)
+				}
+				if err == nil && !selected && len(images) == 0 {
+					images, err = imagesToCopy(ctx, r)
+				}
 				if err != nil {
 					return err
 				}
@@ -363,7 +387,16 @@ If the destination is encrypted, give its key with --to-key-file or
 					}
 					doc.Add(id.Cluster, id.Epoch, report)
 				}
-				return o.Print(doc)
+				var errs []error // a name that is taken must not keep other images from being copied
+				for _, name := range images {
+					report, err := transfer.CopyImage(ctx, r, there, name, m.bytes("copy image "+name))
+					if err != nil {
+						errs = append(errs, fmt.Errorf("image %s: %w", name, err))
+						continue
+					}
+					doc.AddImage(name, report)
+				}
+				return errors.Join(append(errs, o.Print(doc))...)
 			})
 		},
 	}
@@ -372,8 +405,20 @@ If the destination is encrypted, give its key with --to-key-file or
 	c.Flags().StringVar(&to, "to", "", "`directory` of the destination")
 	addKeyFlags(c, &toKey, "to-", "the destination's key")
 	c.Flags().StringVar(&cluster, "cluster", "", "copy all checkpoints of this `cluster`")
+	c.Flags().StringSliceVar(&images, "image", nil, "copy the base images with these `names`")
 	verb.Require(c, "to")
 	return o.Follows(c)
+}
+
+// imagesToCopy returns the names of all base images that have been added completely.
+func imagesToCopy(ctx context.Context, r *repository.Repository) (names []string, err error) {
+	entries, err := baseimage.List(ctx, r)
+	for _, e := range entries {
+		if !errors.Is(e.Err, baseimage.ErrUnfinished) {
+			names = append(names, e.Name)
+		}
+	}
+	return names, err
 }
 
 // checkpointsToCopy returns the checkpoints in ids or, if there are none, all checkpoints of

@@ -62,7 +62,7 @@ func (c Checkpoint) String() string { return fmt.Sprintf("%s@%d", c.Cluster, c.E
 func ParseCheckpoint(id string) (Checkpoint, error) {
 	cluster, epoch, found := strings.Cut(id, "@")
 	n, ok := ParseEpoch(epoch)
-	if !found || cluster == "" || !ok {
+	if !found || cluster == "" || cluster[0] == '-' || !ok {
 		return Checkpoint{}, app.Usagef("checkpoint %q: want CLUSTER@EPOCH, such as demo@7", id)
 	}
 	return Checkpoint{cluster, n}, nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fermata/cmd/internal/render"
+	"fermata/imageio/manifest"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
 	"fermata/imageio/scrub"
@@ -23,6 +24,25 @@ type RepoStats struct {
 	NonZeroBytes uint64                `json:"non_zero_bytes"`
 	UniqueBytes  uint64                `json:"unique_bytes"`
 	Checkpoints  []RepoCheckpointStats `json:"checkpoints"`
+	Images       []RepoImageStats      `json:"images"`
+	Parts
+}
+
+// Parts divides a number of bytes by what they belong to.
+type Parts struct {
+	MemoryBytes uint64 `json:"memory_bytes"`
+	DiskBytes   uint64 `json:"disk_bytes"` // what guests have written to their disks
+	BaseBytes   uint64 `json:"base_bytes"` // base images in the repository
+}
+
+// RepoImageStats holds the sizes of one base image.
+type RepoImageStats struct {
+	Name         string `json:"name"`
+	RawBytes     uint64 `json:"raw_bytes"`
+	NonZeroBytes uint64 `json:"non_zero_bytes"`
+	NewBytes     uint64 `json:"new_bytes"` // distinct pages that no image before it in the list has
+	StoredBytes  uint64 `json:"stored_bytes"`
+	Problem      string `json:"problem"`
 }
 
 // RepoCheckpointStats holds the sizes of one checkpoint.
@@ -37,6 +57,7 @@ type RepoCheckpointStats struct {
 	StoredBytes  uint64           `json:"stored_bytes"` // added to packs when it was taken
 	Damage       string           `json:"damage"`
 	Guests       []RepoGuestStats `json:"guests"`
+	Parts
 }
 
 // RepoGuestStats holds the sizes of one guest in a checkpoint.
@@ -46,20 +67,31 @@ type RepoGuestStats struct {
 	NonZeroBytes uint64 `json:"non_zero_bytes"`
 	UniqueBytes  uint64 `json:"unique_bytes"`
 	NewBytes     uint64 `json:"new_bytes"`
+	Parts
 }
 
 func checkpointName(cluster string, epoch uint64) string {
+	if name, ok := manifest.ImageName(cluster); ok {
+		return "image " + name
+	}
 	return cluster + "@" + strconv.FormatUint(epoch, 10)
 }
 
 // OfRepoStats converts the statistics of a repository.
 func OfRepoStats(s *stats.Stats) RepoStats {
 	d := RepoStats{Packs: s.Packs, StoredBytes: s.StoredBytes, NeededBytes: s.NeededBytes, RawBytes: s.RawBytes,
-		NonZeroBytes: s.NonZeroBytes, UniqueBytes: s.UniqueBytes, Checkpoints: []RepoCheckpointStats{}}
+		NonZeroBytes: s.NonZeroBytes, UniqueBytes: s.UniqueBytes, Checkpoints: []RepoCheckpointStats{}, Images: []RepoImageStats{}, Parts: Parts(s.Parts)}
+	for _, i := range s.Images {
+		v := RepoImageStats{Name: i.Name, RawBytes: i.RawBytes, NonZeroBytes: i.NonZeroBytes, NewBytes: i.NewBytes, StoredBytes: i.StoredBytes}
+		if i.Err != nil {
+			v.Problem = i.Err.Error()
+		}
+		d.Images = append(d.Images, v)
+	}
 	for _, c := range s.Checkpoints {
 		v := RepoCheckpointStats{ID: checkpointName(c.Cluster, c.Epoch), Created: Instant{c.Created}, Label: c.Label,
 			RawBytes: c.RawBytes, NonZeroBytes: c.NonZeroBytes, UniqueBytes: c.UniqueBytes, NewBytes: c.NewBytes,
-			StoredBytes: c.StoredBytes, Guests: []RepoGuestStats{}}
+			StoredBytes: c.StoredBytes, Guests: []RepoGuestStats{}, Parts: Parts(c.Parts)}
 		switch {
 		case c.Err != nil:
 			v.Damage = c.Err.Error()
@@ -67,30 +99,42 @@ func OfRepoStats(s *stats.Stats) RepoStats {
 			v.Damage = c.Damage.String()
 		}
 		for _, g := range c.Guests {
-			v.Guests = append(v.Guests, RepoGuestStats(g))
+			v.Guests = append(v.Guests, RepoGuestStats{g.Name, g.RawBytes, g.NonZeroBytes, g.UniqueBytes, g.NewBytes, Parts(g.Parts)})
 		}
 		d.Checkpoints = append(d.Checkpoints, v)
 	}
 	return d
 }
 
-// WriteTable writes the totals, and one line for each checkpoint and guest.
+// WriteTable writes the totals, and one line for each base image, checkpoint and guest.
 func (d RepoStats) WriteTable(w io.Writer) error {
 	var f render.Fields
-	f.Add("images", fmt.Sprintf("%s, %s of them not zero, %s distinct", render.Bytes(d.RawBytes), render.Bytes(d.NonZeroBytes), render.Bytes(d.UniqueBytes)))
+	f.Add("content", fmt.Sprintf("%s, %s of them not zero, %s distinct", render.Bytes(d.RawBytes), render.Bytes(d.NonZeroBytes), render.Bytes(d.UniqueBytes)))
+	f.Add("data", fmt.Sprintf("%s of memory, %s of disks, %s of base images", render.Bytes(d.MemoryBytes), render.Bytes(d.DiskBytes), render.Bytes(d.BaseBytes)))
 	f.Add("packs", fmt.Sprintf("%d with %s, %s of them needed", d.Packs, render.Bytes(d.StoredBytes), render.Bytes(d.NeededBytes)))
 	if err := f.Write(w); err != nil {
 		return err
 	}
+	if len(d.Images) > 0 {
+		rows := render.NewRows("IMAGE", "RAW", "DATA", "NEW", "STORED", "PROBLEM")
+		for _, i := range d.Images {
+			rows.Add(i.Name, render.Bytes(i.RawBytes), render.Bytes(i.NonZeroBytes), render.Bytes(i.NewBytes), render.Bytes(i.StoredBytes), i.Problem)
+		}
+		if err := section(w, rows); err != nil {
+			return err
+		}
+	}
 	if len(d.Checkpoints) == 0 {
 		return nil
 	}
-	rows := render.NewRows("CHECKPOINT", "GUEST", "CREATED", "RAW", "DATA", "DISTINCT", "NEW", "STORED", "LABEL", "DAMAGE")
+	rows := render.NewRows("CHECKPOINT", "GUEST", "CREATED", "RAW", "DATA", "MEMORY", "DISKS", "BASE", "DISTINCT", "NEW", "STORED", "LABEL", "DAMAGE")
 	for _, c := range d.Checkpoints {
-		rows.Add(c.ID, "", render.Time(c.Created.Time), render.Bytes(c.RawBytes), render.Bytes(c.NonZeroBytes), render.Bytes(c.UniqueBytes),
+		rows.Add(c.ID, "", render.Time(c.Created.Time), render.Bytes(c.RawBytes), render.Bytes(c.NonZeroBytes),
+			render.Bytes(c.MemoryBytes), render.Bytes(c.DiskBytes), render.Bytes(c.BaseBytes), render.Bytes(c.UniqueBytes),
 			render.Bytes(c.NewBytes), render.Bytes(c.StoredBytes), c.Label, c.Damage)
 		for _, g := range c.Guests {
-			rows.Add(c.ID, g.Name, "", render.Bytes(g.RawBytes), render.Bytes(g.NonZeroBytes), render.Bytes(g.UniqueBytes), render.Bytes(g.NewBytes), "", "", "")
+			rows.Add(c.ID, g.Name, "", render.Bytes(g.RawBytes), render.Bytes(g.NonZeroBytes),
+				render.Bytes(g.MemoryBytes), render.Bytes(g.DiskBytes), render.Bytes(g.BaseBytes), render.Bytes(g.UniqueBytes), render.Bytes(g.NewBytes), "", "", "")
 		}
 	}
 	return section(w, rows)
@@ -100,6 +144,7 @@ func (d RepoStats) WriteTable(w io.Writer) error {
 type RepoCheck struct {
 	Intact      bool         `json:"intact"`
 	Checkpoints int          `json:"checkpoints"`
+	Images      int          `json:"images"`
 	Packs       int          `json:"packs"`
 	ReadPacks   int          `json:"read_packs"` // packs that were read completely
 	ReadBytes   uint64       `json:"read_bytes"` // uncompressed
@@ -113,7 +158,8 @@ type RepoCheck struct {
 type RepoDamage struct {
 	Object string    `json:"object"`
 	Reason string    `json:"reason"`
-	Hits   []RepoHit `json:"hits"` // empty if no checkpoint needs the object
+	Hits   []RepoHit `json:"hits"`   // empty if no checkpoint needs the object
+	Images []string  `json:"images"` // affected base images
 }
 
 // RepoHit names an affected checkpoint and its guests that cannot be restored.
@@ -124,10 +170,10 @@ type RepoHit struct {
 
 // OfRepoCheck converts the report of a check.
 func OfRepoCheck(r scrub.CheckReport) RepoCheck {
-	d := RepoCheck{Intact: len(r.Damage) == 0, Checkpoints: r.Checkpoints, Packs: r.Packs, ReadPacks: r.ReadPacks, ReadBytes: r.Bytes, Damage: []RepoDamage{}, Unrecorded: r.Unrecorded}
+	d := RepoCheck{Intact: len(r.Damage) == 0, Checkpoints: r.Checkpoints, Images: r.Images, Packs: r.Packs, ReadPacks: r.ReadPacks, ReadBytes: r.Bytes, Damage: []RepoDamage{}, Unrecorded: r.Unrecorded}
 	d.Unverified, d.BaseChanged = r.Unverified, r.BaseChanged
 	for _, x := range r.Damage {
-		v := RepoDamage{Object: x.Object, Reason: x.Reason, Hits: []RepoHit{}}
+		v := RepoDamage{Object: x.Object, Reason: x.Reason, Hits: []RepoHit{}, Images: list(x.Images)}
 		for _, h := range x.Hits {
 			v.Hits = append(v.Hits, RepoHit{checkpointName(h.Cluster, h.Epoch), list(h.Guests)})
 		}
@@ -145,7 +191,7 @@ func (d RepoCheck) WriteTable(w io.Writer) error {
 	if !d.Intact {
 		verdict = "damaged"
 	}
-	_, err := fmt.Fprintf(w, "%s: %d checkpoints in %d packs, %d packs read completely (%s)\n", verdict, d.Checkpoints, d.Packs, d.ReadPacks, render.Bytes(d.ReadBytes))
+	_, err := fmt.Fprintf(w, "%s: %d checkpoints and %d base images in %d packs, %d packs read completely (%s)\n", verdict, d.Checkpoints, d.Images, d.Packs, d.ReadPacks, render.Bytes(d.ReadBytes))
 	if err == nil && d.Unrecorded != "" {
 		_, err = fmt.Fprintf(w, "not recorded in the repository: %s\n", d.Unrecorded)
 	}
@@ -155,6 +201,9 @@ func (d RepoCheck) WriteTable(w io.Writer) error {
 	rows := render.NewRows("OBJECT", "COSTS", "REASON")
 	for _, x := range d.Damage {
 		var costs []string
+		for _, name := range x.Images {
+			costs = append(costs, "image:"+name)
+		}
 		for _, h := range x.Hits {
 			cost := h.Checkpoint
 			if len(h.Guests) > 0 {
@@ -297,6 +346,7 @@ func (d RepoPrune) WriteTable(w io.Writer) error {
 // RepoCopies is the output of "repo copy" and "checkpoints import".
 type RepoCopies struct {
 	Checkpoints []RepoCopy `json:"checkpoints"`
+	Images      []RepoCopy `json:"images,omitempty"` // the ID of a base image is its name
 }
 
 // RepoCopy describes one checkpoint that was copied or imported.
@@ -312,11 +362,19 @@ func (d *RepoCopies) Add(cluster string, epoch uint64, r transfer.CopyReport) {
 	d.Checkpoints = append(d.Checkpoints, RepoCopy{checkpointName(cluster, epoch), r.Present, r.NewBytes, r.StoredBytes})
 }
 
-// WriteTable writes one line for each checkpoint.
+// AddImage appends a base image.
+func (d *RepoCopies) AddImage(name string, r transfer.CopyReport) {
+	d.Images = append(d.Images, RepoCopy{name, r.Present, r.NewBytes, r.StoredBytes})
+}
+
+// WriteTable writes one line for each checkpoint and base image.
 func (d RepoCopies) WriteTable(w io.Writer) error {
 	rows := render.NewRows("CHECKPOINT", "WAS THERE", "NEW", "STORED")
 	for _, c := range d.Checkpoints {
 		rows.Add(c.ID, c.Present, render.Bytes(c.NewBytes), render.Bytes(c.StoredBytes))
+	}
+	for _, i := range d.Images {
+		rows.Add("image:"+i.ID, i.Present, render.Bytes(i.NewBytes), render.Bytes(i.StoredBytes))
 	}
 	return rows.Write(w)
 }
@@ -333,6 +391,7 @@ type GuestDiff struct {
 	Name         string      `json:"name"`
 	State        string      `json:"state"` // changed, added or removed
 	ChangedBytes int64       `json:"changed_bytes"`
+	Changed      Parts       `json:"changed"`
 	Images       []ImageDiff `json:"images"`
 }
 
@@ -356,10 +415,13 @@ func OfDiff(a, b string, diffs []stats.GuestDiff) CheckpointDiff {
 		case g.Removed:
 			v.State = "removed"
 		}
+		var changed stats.Parts
 		for _, i := range g.Images {
+			changed.Add(i.Kind, uint64(i.ChangedBytes))
 			v.ChangedBytes += i.ChangedBytes
 			v.Images = append(v.Images, ImageDiff{string(i.Kind), i.Name, i.SizeA, i.SizeB, i.ChangedBytes})
 		}
+		v.Changed = Parts(changed)
 		d.Guests = append(d.Guests, v)
 	}
 	return d
