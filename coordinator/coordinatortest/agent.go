@@ -85,6 +85,7 @@ func (c *cluster) destroy() {
 
 // guest is a machine with a few pages of memory.
 type guest struct {
+	bases    map[string][]byte // base images from the repository, by disk
 	spec     *api.GuestSpec
 	memory   []byte
 	ended    string // why the guest ended by itself; empty: it did not

@@ -180,7 +180,7 @@ func (a *Agent) addGuests(c *cluster, req *api.CreateGuestsRequest, made map[str
 func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (map[string]*guest, error) {
 	made := map[string]*guest{}
 	var reader *repository.Reader
-	if len(req.GetImages()) > 0 {
+	if len(req.GetPacks()) > 0 {
 		var err error
 		repo := a.repo.Within(ctx, 0)
 		if err = repo.Refresh(ctx); err != nil {
@@ -192,7 +192,10 @@ func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (m
 	}
 	for i, spec := range req.GetGuests() {
 		g := &guest{spec: spec}
-		if reader == nil {
+		if err := g.readBases(ctx, reader); err != nil {
+			return nil, err
+		}
+		if len(req.GetImages()) == 0 {
 			g.memory = boot(req.GetCluster(), spec.GetName())
 		} else if err := g.restore(ctx, reader, req.GetImages()[i]); err != nil {
 			return nil, err
@@ -200,6 +203,23 @@ func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (m
 		made[spec.GetName()] = g
 	}
 	return made, nil
+}
+
+// readBases reads the base images that the guest's disks have in the repository.
+func (g *guest) readBases(ctx context.Context, reader *repository.Reader) (err error) {
+	g.bases = map[string][]byte{}
+	for _, d := range g.spec.GetDisks() {
+		if d.GetImage() == "" {
+			continue
+		}
+		if reader == nil || d.GetImageContent() == nil {
+			return fault.New(fault.Invalid, "disk %s: the content of image %s is missing", d.GetName(), d.GetImage())
+		}
+		if g.bases[d.GetName()], err = reader.ReadBytes(ctx, refOf(d.GetImageContent()), MemoryBytes); err != nil {
+			return class(err)
+		}
+	}
+	return nil
 }
 
 // compatible returns an error if the image belongs to another machine.

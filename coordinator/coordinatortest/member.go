@@ -32,6 +32,7 @@ type member struct {
 
 // savedGuest is a guest as it was at the cut.
 type savedGuest struct {
+	bases  map[string][]byte
 	spec   *api.GuestSpec
 	memory []byte
 	report *api.GuestReport
@@ -119,7 +120,7 @@ func (m *member) fail(action round.Action, err error) {
 func (m *member) save() {
 	for i, name := range sortedKeys(m.guests) {
 		g := m.guests[name]
-		m.saved = append(m.saved, savedGuest{spec: g.spec, memory: slices.Clone(g.memory), report: &api.GuestReport{
+		m.saved = append(m.saved, savedGuest{spec: g.spec, bases: g.bases, memory: slices.Clone(g.memory), report: &api.GuestReport{
 			Name: name, Node: m.agent.cfg.Name, PauseUs: 2000 + uint64(i), GateUs: 100, StopUs: 200, DevicesUs: 300, MemoryUs: 400,
 			ChannelsUs: 500, ResumeUs: 600, StoppedUnixNs: time.Now().Add(m.agent.ahead).UnixNano(), UndrainedNics: uint32(i),
 			RawBytes: MemoryBytes, NonZeroBytes: (commonPages + ownPages) * pageBytes,
@@ -163,6 +164,9 @@ func (g savedGuest) write(ctx context.Context, w *repository.Writer) (*api.Guest
 	parts := []part{{"memory", "ram", g.memory, 0}, {"devices", "devices", []byte("devices of " + name), 0}}
 	if n := g.report.GetFramesRecorded(); n > 0 {
 		parts = append(parts, part{"channel", "eth0", fmt.Appendf(nil, "%d frames for %s", n, name), n})
+	}
+	for _, disk := range sortedKeys(g.bases) {
+		parts = append(parts, part{"disk-base", disk, g.bases[disk], 0})
 	}
 	image := &api.GuestImage{Guest: name, Machine: machine(g.spec)}
 	for _, p := range parts {

@@ -16,6 +16,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/imageio/baseimage"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -65,6 +66,8 @@ type target struct {
 	parts      []deploy.Part
 	where      map[string]string // node of each guest
 	checkpoint uint64            // epoch of the checkpoint; 0: the guests boot afresh
+
+	images map[string]*baseimage.Image // base images of guests that boot afresh, by name
 }
 
 // intent is the phase that a start or restart stores with its operation.
@@ -342,11 +345,11 @@ func (r *raising) clear(ctx context.Context, tg target) error {
 	return err
 }
 
-// hold protects the target's checkpoint, if it has one, from pruning. A repository that cannot
+// hold protects the target's checkpoint or base images from pruning. A repository that cannot
 // record the hold must not keep a cluster down, so hold fails only if the checkpoint is gone.
 func (r *raising) hold(ctx context.Context, tg target) error {
 	if tg.checkpoint == 0 {
-		return nil
+		return r.holdImages(ctx, tg)
 	}
 	err := r.Archive.Hold(ctx, r.cluster, tg.checkpoint, r.incarnation.Epoch)
 	if err == nil || errors.Is(err, repository.ErrNotFound) {

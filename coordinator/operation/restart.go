@@ -344,6 +344,9 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 			if image == nil {
 				return nil, fault.New(fault.Corrupt, "checkpoint %s has no image of guest %s", record.ID(name, epoch), g.GetName())
 			}
+			if err := record.RestoreBases(g, image); err != nil {
+				return nil, fmt.Errorf("checkpoint %s: %w", record.ID(name, epoch), err)
+			}
 			tg.parts[i].Images = append(tg.parts[i].Images, image)
 		}
 		tg.parts[i].Packs = m.Packs

@@ -144,6 +144,9 @@ func (s *start) choose(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := s.findImages(ctx); err != nil {
+		return err
+	}
 	if err := s.check(ctx, s.target); err != nil {
 		return err
 	}

@@ -1,0 +1,53 @@
+package operation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"fermata/coordinator/record"
+	"fermata/imageio/baseimage"
+	"fermata/imageio/repository"
+)
+
+// findImages gives each disk the content that the name of its base image stands for now. It looks
+// up each name once, so that all guests get the same content.
+func (s *start) findImages(ctx context.Context) (err error) {
+	images := map[string]*baseimage.Image{}
+	for i := range s.target.parts {
+		part := &s.target.parts[i]
+		for _, g := range part.Guests {
+			for _, d := range g.Disks {
+				if d.Image == "" {
+					continue
+				}
+				if images[d.Image] == nil {
+					if images[d.Image], err = s.Archive.Image(ctx, d.Image); err != nil {
+						return fmt.Errorf("disk %s of guest %s: %w", d.Name, g.Name, err)
+					}
+				}
+				record.SetBase(d, images[d.Image].Ref)
+				part.Packs = append(part.Packs, images[d.Image].Manifest.Packs...)
+			}
+		}
+		slices.Sort(part.Packs)
+		part.Packs = slices.Compact(part.Packs)
+	}
+	s.target.images = images
+	return nil
+}
+
+// holdImages is hold for guests that boot afresh.
+func (r *raising) holdImages(ctx context.Context, tg target) error {
+	for name, img := range tg.images {
+		err := r.Archive.HoldImage(ctx, img, r.cluster, r.incarnation.Epoch)
+		if errors.Is(err, repository.ErrNotFound) {
+			return err
+		}
+		if err != nil {
+			r.warn(string(r.kind), fmt.Sprintf("the start has no hold on image %s; do not remove the image while the start runs", name), err)
+		}
+	}
+	return nil
+}
