@@ -100,6 +100,9 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 		v.addTo(gi, g.report)
 	}
 	s.reportDisks(g)
+	if err := s.includeBases(ctx, g, gi, meter); err != nil {
+		return nil, err
+	}
 	devices, err := s.putBytes(ctx, storage.KindDevices, storage.KindDevices, g.devices)
 	if err != nil {
 		return nil, err

@@ -52,7 +52,7 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 		return next, fmt.Errorf("open writer: %w", err)
 	}
 	s := &session{
-		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch),
+		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
 		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
 		disks: &w.disks,
 	}

@@ -25,6 +25,8 @@ import (
 // Concurrency: only one step runs at a time. In a step, each guest has its own goroutine, which
 // only accesses its own guestCut.
 type session struct {
+	storedBases map[repository.Ref]storedBase // the worker's
+
 	node    *Node
 	cluster *guest.Cluster
 	epoch   uint64

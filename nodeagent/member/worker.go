@@ -36,6 +36,8 @@ type worker struct {
 	shared    []basefile.File // see sharedFiles; nil until they are known
 	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
+	storedBases map[repository.Ref]storedBase
+
 	mu      sync.Mutex
 	queue   round.Queue        // guarded by mu
 	abandon context.CancelFunc // cancels the action in progress; guarded by mu
@@ -45,7 +47,8 @@ type worker struct {
 }
 
 func newWorker(r *Rounds) *worker {
-	return &worker{rounds: r, wake: make(chan struct{}, 1), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{}}
+	return &worker{rounds: r, wake: make(chan struct{}, 1), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
+		storedBases: map[repository.Ref]storedBase{}}
 }
 
 // hand queues actions. An Abandon takes effect at once. hand never blocks.

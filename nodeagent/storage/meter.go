@@ -13,18 +13,25 @@ const ReportEvery = 200 * time.Millisecond
 //
 // Concurrency: safe for use by several goroutines.
 type Meter struct {
-	total  uint64
 	report func(done, total uint64)
 
-	mu   sync.Mutex
-	done uint64    // bytes done of all pieces; guarded by mu
-	last time.Time // time of the last report; guarded by mu
+	mu    sync.Mutex
+	total uint64    // guarded by mu
+	done  uint64    // bytes done of all pieces; guarded by mu
+	last  time.Time // time of the last report; guarded by mu
 }
 
 // NewMeter returns a Meter for pieces that have total bytes together. It may call report from
 // several goroutines at once. report may be nil.
 func NewMeter(total uint64, report func(done, total uint64)) *Meter {
 	return &Meter{total: total, report: report}
+}
+
+// Grow adds bytes to the total, for a piece that was not foreseen.
+func (m *Meter) Grow(bytes uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.total += bytes
 }
 
 // Object returns the progress callback of one object. Its argument is how many of its bytes are
@@ -35,13 +42,13 @@ func (m *Meter) Object() func(int64) {
 		m.mu.Lock()
 		m.done += uint64(done) - before
 		before = uint64(done)
-		all, soon := m.done, time.Since(m.last) < ReportEvery
+		all, total, soon := m.done, m.total, time.Since(m.last) < ReportEvery
 		if !soon {
 			m.last = time.Now()
 		}
 		m.mu.Unlock()
 		if !soon && m.report != nil {
-			m.report(all, m.total)
+			m.report(all, total)
 		}
 	}
 }

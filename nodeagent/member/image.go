@@ -1,0 +1,71 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"fermata/imageio/repository"
+	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/vmm/descriptor"
+)
+
+// storedBase is a base image in the repository that guests of a cluster use.
+//
+// Concurrency: owned by the worker of the cluster.
+type storedBase struct {
+	where repository.Included
+	epoch uint64 // of the last round that has included it
+}
+
+// includeBases adds the base images that a guest's disks have in the repository to its image.
+func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *api.GuestImage, meter *storage.Meter) error {
+	for _, d := range g.Spec.Disks {
+		if d.ImageContent == nil {
+			continue
+		}
+		ref, err := storage.RefOf(d.ImageContent)
+		if err != nil {
+			return err
+		}
+		image.Objects = append(image.Objects, storage.ObjectOf(storage.KindDiskBase, d.Name, ref))
+		if s.storedBases[ref].epoch == s.epoch {
+			continue
+		}
+		where, err := s.writer.Include(ctx, ref, s.storedBases[ref].where)
+		if errors.Is(err, repository.ErrBaseGone) {
+			s.node.Host.Log.Warn("storing a base image again from the node's copy", "cluster", g.Cluster, "image", d.Image, "reason", err)
+			err = s.storeBase(ctx, filepath.Join(g.Dir, hostfile.BaseLink(d.Name)), ref, meter)
+		}
+		if err != nil {
+			return fmt.Errorf("image %s of disk %s: %w", d.Image, d.Name, err)
+		}
+		s.storedBases[ref] = storedBase{where, s.epoch}
+	}
+	return nil
+}
+
+// storeBase stores the parts of a base image that the repository has lost. path is the node's copy.
+func (s resumedSession) storeBase(ctx context.Context, path string, ref repository.Ref, meter *storage.Meter) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	data, err := descriptor.Data(f, 0, ref.Size)
+	if err != nil {
+		return err
+	}
+	meter.Grow(uint64(ref.Size))
+	img, err := s.writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{Progress: meter.Object(), Background: s.paced})
+	if err != nil || img.Ref == ref {
+		return err
+	}
+	return fault.WithHint(fault.New(fault.Corrupt, "the repository has lost a part of it, and the copy %s is incomplete or damaged", path),
+		"wait until lazy disks are complete, or add the original file again with fermata image add, under any name")
+}
