@@ -56,8 +56,8 @@ func TestRounds_ContainStoredBases(t *testing.T) {
 	must(f.WriteAt(content[:mib/2], int64(ram.Size)-mib/2))
 	first := b.checkpoint(2)
 	wantBase(first)
-	if first.Reports[0].NonZeroBytes < mib/2 || first.StoredBytes > mib/4 {
-		t.Errorf("%d bytes stored for %d bytes of memory, want only references", first.StoredBytes, first.Reports[0].NonZeroBytes)
+	if first.Reports[0].MemoryOnDiskBytes != mib/2 || first.StoredBytes > mib/4 {
+		t.Errorf("%d bytes stored for %d bytes of memory on disks, want only references", first.StoredBytes, first.Reports[0].MemoryOnDiskBytes)
 	}
 
 	must(baseimage.Remove(ctx, operator, "golden"))

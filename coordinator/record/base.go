@@ -19,13 +19,18 @@ func RestoreBases(spec *api.GuestSpec, image *api.GuestImage) error {
 		if d.Image == "" {
 			continue
 		}
-		for _, o := range image.Objects {
-			if o.Kind == string(manifest.KindDiskBase) && o.Name == d.Name {
-				d.ImageContent = o
-			}
-		}
-		if d.ImageContent == nil {
+		if d.ImageContent = baseOf(image, d.Name); d.ImageContent == nil {
 			return fault.New(fault.Corrupt, "the base image of disk %s of guest %s is missing", d.Name, spec.Name)
+		}
+	}
+	return nil
+}
+
+// baseOf returns the stored base image of a disk, or nil.
+func baseOf(image *api.GuestImage, disk string) *api.ImageObject {
+	for _, o := range image.GetObjects() {
+		if o.GetKind() == string(manifest.KindDiskBase) && o.GetName() == disk {
+			return o
 		}
 	}
 	return nil

@@ -211,6 +211,11 @@ func CheckImage(image *api.NodeImage, guests []string) error {
 				errs = append(errs, fmt.Errorf("guest %s: %s: SHA-256 has %d bytes, want %d", name, f.GetPath(), len(f.GetSha256()), sha256.Size))
 			}
 		}
+		for _, d := range reportOf(image, name).GetDisks() {
+			if d.GetImage() != "" && baseOf(g, d.GetName()) == nil {
+				errs = append(errs, fmt.Errorf("guest %s: base image of disk %s missing", name, d.GetName()))
+			}
+		}
 		if !json.Valid(g.GetMachine()) {
 			errs = append(errs, fmt.Errorf("guest %s: machine description is not valid JSON", name))
 		}

@@ -29,7 +29,7 @@ func TestInclude_FollowsTheRepository(t *testing.T) {
 			t.Fatal(err)
 		}
 		counted := countReads(fsys)
-		if before, err = w.Include(t.Context(), m.Guests[0].Objects[0].Ref(), before); !errors.Is(err, wantErr) {
+		if before, err = w.Include(t.Context(), m.Guests[0].Objects[0].Ref(), before, nil); !errors.Is(err, wantErr) {
 			t.Fatalf("%v, want %v", err, wantErr)
 		}
 		if reads = *counted; err != nil {

@@ -44,7 +44,7 @@ func (p *put) oldPages(ctx context.Context, i int) []object.ID {
 	}
 	if s.reader == nil {
 		var err error
-		if s.reader, err = tree.ForLeaves(ctx, p.w.r.Packs, p.w.r.index, s.ids); err != nil {
+		if s.reader, err = tree.ForNodes(ctx, p.w.r.Packs, p.w.r.index, s.ids); err != nil {
 			*s = patches{}
 			return nil
 		}

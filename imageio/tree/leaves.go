@@ -9,12 +9,12 @@ import (
 	"fermata/imageio/packstore"
 )
 
-// ForLeaves returns a reader of some leaves, without their pages. It reads only the trailers of the
+// ForNodes returns a reader of some nodes, without their children. It reads only the trailers of the
 // packs in which x locates them.
-func ForLeaves(ctx context.Context, store *packstore.Store, x *index.Index, leaves []object.ID) (*Reader, error) {
+func ForNodes(ctx context.Context, store *packstore.Store, x *index.Index, nodes []object.ID) (*Reader, error) {
 	var packs []pack.ID
 	var wanted IDSet
-	for _, id := range leaves {
+	for _, id := range nodes {
 		if loc, ok := x.Lookup(id); ok {
 			packs = append(packs, x.PackID(loc.Pack))
 			wanted.Add(id)

@@ -65,11 +65,6 @@ func (rd *Reader) fetchNodes(ctx context.Context, ids []object.ID, kind object.K
 	})
 }
 
-// Branches returns the ids of all branches of an image, zero for branches of zeros.
-func (rd *Reader) Branches(ctx context.Context, ref object.Ref) ([]object.ID, error) {
-	return rd.branches(ctx, ref, nil)
-}
-
 // branches reads the root of an image and returns the ids of its branches, zero for
 // branches of zeros. Unless each is nil, branches calls it with the encoding of the
 // root.

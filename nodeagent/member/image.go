@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/storage"
@@ -37,7 +38,7 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 		if s.storedBases[ref].epoch == s.epoch {
 			continue
 		}
-		where, err := s.writer.Include(ctx, ref, s.storedBases[ref].where)
+		where, err := s.writer.Include(ctx, ref, s.storedBases[ref].where, s.noteBase(ref))
 		if errors.Is(err, repository.ErrBaseGone) {
 			s.node.Host.Log.Warn("storing a base image again from the node's copy", "cluster", g.Cluster, "image", d.Image, "reason", err)
 			err = s.storeBase(ctx, filepath.Join(g.Dir, hostfile.BaseLink(d.Name)), ref, meter)
@@ -62,10 +63,13 @@ func (s resumedSession) storeBase(ctx context.Context, path string, ref reposito
 		return err
 	}
 	meter.Grow(uint64(ref.Size))
-	img, err := s.writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{Progress: meter.Object(), Background: s.paced})
+	note := s.noteBase(ref)
+	img, err := s.writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{
+		Progress: meter.Object(), Background: s.paced, Hashed: func(_ object.ID, pages []object.ID) { note(pages) },
+	})
 	if err != nil || img.Ref == ref {
 		return err
 	}
-	return fault.WithHint(fault.New(fault.Corrupt, "the repository has lost a part of it, and the copy %s is incomplete or damaged", path),
+	return fault.WithHint(fault.New(fault.Corrupt, "a part of it is missing from the repository or the agent's index, and the copy %s is incomplete or damaged", path),
 		"wait until lazy disks are complete, or add the original file again with fermata image add, under any name")
 }

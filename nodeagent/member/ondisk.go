@@ -46,6 +46,15 @@ func (s *session) noteHashed(g *guestCut, kind string) func(leaf object.ID, page
 	}
 }
 
+// noteBase returns the function that notes the pages of a stored base image, unless an earlier round
+// has done so.
+func (s *session) noteBase(ref object.Ref) func(pages []object.ID) {
+	if _, noted := s.storedBases[ref]; noted {
+		return func([]object.ID) {}
+	}
+	return func(pages []object.ID) { s.disks.Add(ref.ID, pages) }
+}
+
 // countMemoryOnDisk completes the reports when all volumes are stored.
 func (s resumedSession) countMemoryOnDisk(ctx context.Context) {
 	present := map[object.ID]bool{}
@@ -60,6 +69,9 @@ func (s resumedSession) countMemoryOnDisk(ctx context.Context) {
 				}
 			}
 		}
+	}
+	for ref := range s.storedBases {
+		present[ref.ID] = true
 	}
 	onDisk := s.disks.Keep(present)
 	for _, g := range s.guests {

@@ -39,7 +39,8 @@ func newCheckpointsExportCommand(o *operator) *cobra.Command {
 		Short: "Export a checkpoint to one self-contained file",
 		Long: `Export a checkpoint to one file. With -f -, write it to standard output. The
 export contains all guest memory, devices and disks. Of the disks' base images,
-it contains those that are in the repository.
+it contains those that are in the repository. It reads the others (see --base)
+only for the pages to which the checkpoint refers.
 
 The command writes to FILE.part and renames it to FILE when the export is
 complete and durable. If an export was killed, run it again: it replaces the

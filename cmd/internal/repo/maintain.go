@@ -348,7 +348,8 @@ you run the command again.
 
 A checkpoint contains its base images from the repository, but not their names.
 --image copies an image with its name. If you select nothing, the command copies
-all checkpoints and all images.
+all checkpoints and all images. It reads base images outside the repository (see
+--base) for the pages to which a checkpoint refers.
 
 If the destination is encrypted, give its key with --to-key-file or
 --to-key-command.`,
