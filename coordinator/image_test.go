@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"strings"
+	"syscall"
 	"testing"
 
 	"fermata/coordinator/coordinatortest"
@@ -47,9 +48,10 @@ func TestImage_ByNameOnlyAtTheStart(t *testing.T) {
 	must(baseimage.Remove(ctx, operator, "debian"))
 	close(goOn)
 	must(nil, <-ended)
-	if report, err := prune.Sweep(ctx, operator); err != nil || report.Packs != 1 {
-		t.Errorf("after the start: %+v, %v; want the image's pack removed", report, err)
-	}
+	l.await("the start to release the image", func() bool {
+		report, err := prune.Sweep(ctx, operator)
+		return err == nil && report.Packs == 1
+	})
 
 	second := add("second")
 	c.mustCheckpoint("web")
@@ -67,4 +69,9 @@ func TestImage_ByNameOnlyAtTheStart(t *testing.T) {
 	must(nil, operator.RecordDamage(ctx, second.Manifest.Round(), []catalog.Damage{{Object: "page", Reason: "wrong hash"}}, true))
 	_, err = c.startCluster("web")
 	wantFault(t, err, fault.Corrupt, "image debian", "fermata repo repair")
+
+	must(nil, operator.RecordDamage(ctx, second.Manifest.Round(), nil, true))
+	l.readOnly(syscall.ENOSPC)
+	_, err = follow(c.StartCluster(ctx, &api.StartClusterRequest{Name: "web", Disks: api.DiskLoading_DISK_LOADING_LAZY}))
+	wantFault(t, err, fault.NoSpace, "lazy disks need a hold")
 }

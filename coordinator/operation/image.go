@@ -42,11 +42,11 @@ func (s *start) findImages(ctx context.Context) (err error) {
 func (r *raising) holdImages(ctx context.Context, tg target) error {
 	for name, img := range tg.images {
 		err := r.Archive.HoldImage(ctx, img, r.cluster, r.incarnation.Epoch)
-		if errors.Is(err, repository.ErrNotFound) {
-			return err
+		if err != nil && !errors.Is(err, repository.ErrNotFound) {
+			err = r.withoutHold(fmt.Sprintf("the start has no hold on image %s; do not remove the image while the start runs", name), err)
 		}
 		if err != nil {
-			r.warn(string(r.kind), fmt.Sprintf("the start has no hold on image %s; do not remove the image while the start runs", name), err)
+			return err
 		}
 	}
 	return nil
