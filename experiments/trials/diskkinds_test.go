@@ -23,6 +23,13 @@ type driveRig struct{ *rig }
 
 // newDriveRig starts a guest with disks, each given as the keys of its specification.
 func newDriveRig(t *testing.T, disks ...string) driveRig {
+	r := newStoppedDriveRig(t, disks...)
+	r.must(nil, "cluster", "start", r.cluster)
+	return r
+}
+
+// newStoppedDriveRig is like newDriveRig, but does not start the guest.
+func newStoppedDriveRig(t *testing.T, disks ...string) driveRig {
 	r := driveRig{newRig(t, 1)}
 	kernel, spec := filepath.Join(r.Dir, "program"), filepath.Join(r.Dir, "cluster.yaml")
 	placeFile(t, kernel, vmmtest.Program(), time.Now())
@@ -30,7 +37,6 @@ func newDriveRig(t *testing.T, disks ...string) driveRig {
 		r.cluster, kernel, strings.Join(disks, "}, {")), time.Now())
 	r.start()
 	r.must(nil, "cluster", "create", "-f", spec)
-	r.must(nil, "cluster", "start", r.cluster)
 	return r
 }
 
