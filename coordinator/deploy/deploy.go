@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/coordinator/nodeconn"
+	"fermata/coordinator/sharing"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -129,11 +130,12 @@ func (d *Deployer) Status(ctx context.Context, n Node) (*api.NodeInfo, error) {
 // On error some nodes may have guests, which the caller must destroy.
 func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, progress func(*api.Event)) (Made, error) {
 	made := make([]Made, len(parts))
+	var shared sharing.Check
 	g, gctx := errgroup.WithContext(ctx)
 	for i, p := range parts {
 		g.Go(func() error {
 			return d.timed(inc, p.Node, StepCreate, func() (err error) {
-				made[i], err = d.createOn(gctx, inc, p, peersOf(p.Node, parts), progress)
+				made[i], err = d.createOn(gctx, inc, p, peersOf(p.Node, parts), &shared, progress)
 				return err
 			})
 		})
@@ -150,7 +152,7 @@ func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, pr
 	return all, nil
 }
 
-func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers []*api.Peer, progress func(*api.Event)) (made Made, err error) {
+func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers []*api.Peer, shared *sharing.Check, progress func(*api.Event)) (made Made, err error) {
 	client, err := d.cfg.Nodes.Client(p.Node.Name, p.Node.Address)
 	if err != nil {
 		return made, err
@@ -175,6 +177,9 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 		u := created[spec.GetName()]
 		if u == nil {
 			return Made{}, fault.New(fault.Internal, "the node ended the call without creating guest %s", spec.GetName())
+		}
+		if err := shared.Add(p.Node.Name, spec.GetName(), u.GetStorage()); err != nil {
+			return Made{}, err
 		}
 		made.FramesInjected += u.GetFramesInjected()
 		if u.GetFirmwareReplaced() != "" || u.GetMemoryMissing() != "" {

@@ -337,6 +337,7 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 	images := make(map[string]*api.GuestImage, len(m.Guests))
 	for _, g := range m.Guests {
 		images[g.Name] = record.Image(g)
+		images[g.Name].Checkpoint = record.ID(name, epoch)
 	}
 	for i := range tg.parts {
 		for _, g := range tg.parts[i].Guests {

@@ -119,6 +119,9 @@ func (r *run) persist(ctx context.Context, client api.NodeClient, req round.Requ
 	if err := r.job.CheckImage(image); err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "check the image")
 	}
+	if err := r.shared.AddImage(image); err != nil { // the owner may have plugged in a disk since the adoption
+		return nil, err
+	}
 	return image, nil
 }
 

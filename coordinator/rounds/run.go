@@ -12,6 +12,7 @@ import (
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/nodeconn"
+	"fermata/coordinator/sharing"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -26,6 +27,7 @@ type run struct {
 	job  Job
 	log  hclog.Logger
 
+	shared  sharing.Check // of the images so far; any goroutine may use it
 	nodes   map[round.NodeID]deploy.Node
 	inbox   chan func()    // functions to be executed by the owner
 	calls   sync.WaitGroup // goroutines of calls and decisions

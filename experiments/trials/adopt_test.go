@@ -126,9 +126,39 @@ func (s *stranger) works(budget time.Duration) {
 		s.r.Fatal(err)
 	}
 	_, dirty := s.lines()
-	if last := dirty[len(dirty)-1]; last.Bad != 0 {
-		s.r.Fatalf("guest %s found %d bad pages", s.name, last.Bad)
+	if last := dirty[len(dirty)-1]; last.Bad != 0 || last.BadRecords != 0 {
+		s.r.Fatalf("guest %s found %d bad pages, and %d bad records on its disk", s.name, last.Bad, last.BadRecords)
 	}
+}
+
+// strangersRecords is the number of records that fit on a stranger's disk.
+const strangersRecords = 32
+
+// newDisk creates a qcow2 file on a raw backing file in dir, and returns its path.
+func (r *rig) newDisk(dir string) string {
+	r.Helper()
+	base, top := filepath.Join(dir, "base.raw"), filepath.Join(dir, "the disk.qcow2")
+	err := os.WriteFile(base, bytes.Repeat([]byte{1}, strangersRecords*4096), 0o644)
+	if err := errors.Join(err, run(r.Context(), "qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", base, top)); err != nil {
+		r.Fatal(err)
+	}
+	return top
+}
+
+// rewritesDisk waits until the guest has checked and rewritten every record on its disk.
+//
+// Preconditions: the guest has reported since it was started or restored.
+func (s *stranger) rewritesDisk() {
+	s.r.Helper()
+	_, before := s.lines()
+	err := labrun.Poll(s.r.Context(), stepBudget, "guest "+s.name+" to rewrite its disk", func() (bool, error) {
+		_, now := s.lines()
+		return now[len(now)-1].Records > before[len(before)-1].Records+strangersRecords, nil
+	})
+	if err != nil {
+		s.r.Fatal(err)
+	}
+	s.works(stepBudget)
 }
 
 // continuedFrom checks that the guest continues from a checkpoint, which was taken after
@@ -179,7 +209,9 @@ func TestAdoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(shm) })
 	// Guest a has anonymous memory. Guest b has two processors and shared memory.
 	shared := []string{"-smp", "2", "-object", "memory-backend-file,id=ram,share=on,size=256M,mem-path=" + filepath.Join(shm, "ram"), "-machine", "memory-backend=ram"}
-	a.boot()
+	disk := r.newDisk(t.TempDir()) // only guest a has one
+	drive := []string{"-drive", "if=virtio,id=root,format=qcow2,file=" + disk}
+	a.boot(drive...)
 	b.boot(shared...)
 	both := func(budget time.Duration) {
 		t.Helper()
@@ -191,6 +223,11 @@ func TestAdoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
 	r.refused(fault.Invalid, []string{"absolute"}, "adopt", r.cluster, "a=n1:relative")
 	r.refused(fault.NotFound, []string{"nosuch"}, "release", "nosuch")
 	r.refused(fault.Invalid, []string{"no QEMU listens"}, "adopt", r.cluster, "a=n1:"+a.socket+"x")
+	twin := newStranger(r, "twin") // without locks, as on some parallel file systems
+	twin.boot("-bios", vmmtest.IdleBIOS(t), "-drive", "if=virtio,file.locking=off,format=qcow2,file="+disk)
+	twin.awaitSocket()
+	r.refused(fault.Invalid, []string{"shared disk", "guest a on node n1", "guest twin on node n2"}, "adopt", r.cluster, "a=n1:"+a.socket, "twin=n2:"+twin.socket)
+	twin.kill()
 	where := []string{"adopt", r.cluster, "a=n1:" + a.socket, "b=n2:" + b.socket}
 	r.must(nil, where...)
 	both(stepBudget)
@@ -243,16 +280,26 @@ func TestAdoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
 	for _, s := range []*stranger{a, b} {
 		ticks[s], _ = s.lines()
 	}
-	r.must(nil, "checkpoint", r.cluster, "--mode", "live")
+	r.must(&kept, "checkpoint", r.cluster, "--mode", "stop", "-o", "json")
+	export := []string{"checkpoints", "disk", "export", kept.ID, "a", "root", disk, "--overwrite"}
+	r.refused(fault.Busy, []string{"in use"}, export...)
+	a.rewritesDisk()
 	for _, s := range []*stranger{a, b} {
 		s.kill()
 	}
-	a.boot("-S", "-incoming", "defer")
+	a.boot(append(drive, "-S", "-incoming", "defer")...)
 	b.boot(append(shared, "-S", "-incoming", "defer")...)
 	a.awaitSocket()
 	b.awaitSocket()
+	// The disk is newer than the checkpoint. The refusal leaves the other QEMU waiting.
+	r.refused(fault.Mismatch, []string{"`fermata checkpoints disk export " + kept.ID + " a root '" + disk + "' --overwrite`"}, "restart", r.cluster)
+	a.kill()
+	r.must(nil, export...)
+	a.boot(append(drive, "-S", "-incoming", "defer")...)
+	a.awaitSocket()
 	r.must(nil, "restart", r.cluster)
 	both(stepBudget)
+	a.rewritesDisk()
 	for s, before := range ticks {
 		s.continuedFrom(before)
 	}
@@ -278,24 +325,35 @@ func TestAdoption_OfAGuestOfLibvirt(t *testing.T) {
 
 	r.must(nil, "adopt", r.cluster, "g1=n1:"+s.socket)
 	var before uint64
+	var kept checkpoint
 	for range 3 {
 		before, _ = s.lines()
-		r.must(nil, "checkpoint", r.cluster, "--mode", "live")
+		r.must(&kept, "checkpoint", r.cluster, "--mode", "live", "-o", "json")
 		s.works(stepBudget)
 	}
+	// Between checkpoints, QEMU's NBD server is free for libvirt.
+	v.beginBackup(s)
+	r.refused(fault.Aborted, []string{"backup job"}, "checkpoint", r.cluster)
+	s.rewritesDisk()
 	if state := v.virsh("domstate", s.name); !strings.HasPrefix(state, "running") {
 		t.Errorf("libvirt reports the state %q after the checkpoints, want running", state)
 	}
 	v.virsh("destroy", s.name)
 
+	r.must(nil, "checkpoints", "disk", "export", kept.ID, "g1", "virtio-disk0", v.disk, "--overwrite")
 	next := v.create("-incoming", "defer")
 	r.must(nil, "rollback", r.cluster)
 	next.works(stepBudget)
 	next.continuedFrom(before)
+	next.rewritesDisk()
 	if state := v.virsh("domstate", s.name); !strings.HasPrefix(state, "running") {
 		t.Errorf("libvirt reports the state %q after the rollback, want running", state)
 	}
+	r.must(nil, "checkpoint", r.cluster)
 	r.must(nil, "release", r.cluster)
+	if nodes := v.virsh("qemu-monitor-command", s.name, `{"execute": "query-named-block-nodes"}`); strings.Contains(nodes, "fermata-snap") {
+		t.Errorf("the release has left nodes or bitmaps: %s", nodes)
+	}
 	next.works(stepBudget)
 	if next.tracked() {
 		t.Error("the guest's writes are tracked after its release")
@@ -306,7 +364,7 @@ func TestAdoption_OfAGuestOfLibvirt(t *testing.T) {
 // libvirt is a session libvirtd that belongs to a user without privileges.
 type libvirt struct {
 	r          *rig
-	dir        string
+	dir, disk  string
 	credential *syscall.Credential
 }
 
@@ -358,6 +416,7 @@ func startLibvirt(r *rig) *libvirt {
 	if err := os.WriteFile(config, []byte("stdio_handler = \"file\"\n"), 0o600); err != nil {
 		r.Fatal(err)
 	}
+	v.disk = r.newDisk(dir)
 	err = filepath.WalkDir(dir, func(path string, _ os.DirEntry, err error) error {
 		return errors.Join(err, os.Chown(path, uid, gid))
 	})
@@ -419,6 +478,17 @@ func (v *libvirt) virsh(args ...string) string {
 	return string(out)
 }
 
+// beginBackup makes libvirt export the guest's disk over NBD.
+func (v *libvirt) beginBackup(s *stranger) {
+	v.r.Helper()
+	file := filepath.Join(v.dir, "backup.xml")
+	xml := fmt.Sprintf("<domainbackup mode='pull'><server transport='unix' socket='%s/backup'/></domainbackup>", v.dir)
+	if err := os.WriteFile(file, []byte(xml), 0o644); err != nil {
+		v.r.Fatal(err)
+	}
+	v.virsh("backup-begin", s.name, file)
+}
+
 // create makes libvirt start the guest. If there are qemuArgs, libvirt does not let the
 // guest run, so that it can load a checkpoint.
 func (v *libvirt) create(qemuArgs ...string) *stranger {
@@ -440,10 +510,11 @@ func (v *libvirt) create(qemuArgs ...string) *stranger {
   <devices>
     <emulator>/usr/bin/qemu-system-x86_64</emulator>
     <serial type='file'><source path='%s' append='on'/></serial>
+    <disk type='file'><driver type='qcow2'/><source file='%s'/><target dev='vda' bus='virtio'/></disk>
     <memballoon model='virtio'/>
   </devices>
   <qemu:commandline>%s</qemu:commandline>
-</domain>`, s.name, v.dir, v.dir, strangersWork.Cmdline(1), s.console, more.String())
+</domain>`, s.name, v.dir, v.dir, strangersWork.Cmdline(1), s.console, v.disk, more.String())
 	file := filepath.Join(v.dir, "domain.xml")
 	if err := os.WriteFile(file, []byte(xml), 0o644); err != nil {
 		v.r.Fatal(err)

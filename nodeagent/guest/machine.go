@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"os"
 
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
+	"fermata/vmm/qemu/disk"
 )
 
 // Machine is the virtual machine of a guest, as the agent uses it.
@@ -27,6 +30,8 @@ type Machine interface {
 	Fingerprint(ctx context.Context) (qemu.Fingerprint, error)
 	// State returns the record by which a later agent can find the machine.
 	State() qemu.State
+	// Disks returns the machine's disks, for borrowing those of an adopted guest.
+	Disks() *disk.Disks
 	// ReadySave prepares for SaveDevices while the guest runs. It returns an error if the machine
 	// cannot be saved.
 	ReadySave(ctx context.Context) error
@@ -83,6 +88,18 @@ func (g *Guest) Detach() error {
 		return nil
 	}
 	return g.Machine.Detach()
+}
+
+// StorageUses lists the storage of an adopted machine's disks, as far as it can be identified.
+func StorageUses(machine qemu.Fingerprint) (uses []*api.StorageUse) {
+	for _, d := range machine.Disks {
+		for i, image := range d.Images {
+			if image.Storage != "" {
+				uses = append(uses, &api.StorageUse{Disk: d.Name, Storage: text.Shown(image.Storage), Writes: i == 0 && !d.ReadOnly})
+			}
+		}
+	}
+	return uses
 }
 
 // MachineFault adds the class to an error of the machine driver.

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
+	"fermata/nodeagent/hostfile"
 	"fermata/protocol/fault"
 	"fermata/vmm/qemu"
 )
@@ -21,6 +23,9 @@ type Owner interface {
 	// StillTrackable returns an error if the machine has changed so that its writes can no longer
 	// be tracked.
 	StillTrackable(ctx context.Context) error
+	// BorrowDisks returns the disks whose content a checkpoint must contain. The round may use them
+	// until it calls Machine.EndFlushes.
+	BorrowDisks(ctx context.Context) ([]Disk, error)
 
 	// retryDue reports whether the agent should now try to resume the stalled guest.
 	retryDue(s *stall) bool
@@ -29,6 +34,17 @@ type Owner interface {
 	// stallAdvice returns what the operator can do for the stalled guest.
 	stallAdvice(s *stall) string
 }
+
+// Disk is a disk that a guest writes to.
+type Disk struct {
+	Name string
+	// Overlay is the file that receives the writes, if a copy of it is enough for a restart.
+	Overlay string
+}
+
+// DiskBudget bounds how long the agent waits until an adopted QEMU has removed what a checkpoint has
+// added to its disks.
+const DiskBudget = 10 * time.Second
 
 // Adopted reports whether somebody other than an agent has started the guest. It is meant for
 // reports; behaviour that depends on it belongs in Owner.
@@ -53,6 +69,16 @@ func (g launched) Size() (uint64, uint32) { return g.Spec.MemoryBytes, g.Spec.Vc
 
 // StillTrackable implements Owner.
 func (launched) StillTrackable(context.Context) error { return nil }
+
+// BorrowDisks implements Owner.
+func (g launched) BorrowDisks(context.Context) (disks []Disk, err error) {
+	for _, d := range g.Spec.Disks {
+		if !d.ReadOnly {
+			disks = append(disks, Disk{Name: d.Name, Overlay: hostfile.OverlayPath(g.Dir, d.Name)})
+		}
+	}
+	return disks, nil
+}
 
 func (g launched) retryDue(s *stall) bool { return s.due(g.Guest) }
 
@@ -92,6 +118,15 @@ func (g adopted) Size() (uint64, uint32) {
 
 // StillTrackable implements Owner.
 func (g adopted) StillTrackable(ctx context.Context) error { return g.Machine.Trackable(ctx) }
+
+// BorrowDisks implements Owner.
+func (g adopted) BorrowDisks(ctx context.Context) (disks []Disk, err error) {
+	found, err := g.Machine.Disks().Borrow(ctx)
+	for _, d := range found {
+		disks = append(disks, Disk{Name: d.Name})
+	}
+	return disks, MachineFault(err)
+}
 
 func (adopted) retryDue(*stall) bool { return false }
 

@@ -143,6 +143,7 @@ func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
 	return &api.CreateGuestsUpdate{
 		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected,
 		FirmwareReplaced: g.Lacked.Replaced, MemoryMissing: g.Lacked.Missing,
+		Storage: guest.StorageUses(g.Machine.State().Fingerprint),
 	}
 }
 

@@ -66,6 +66,11 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	case err != nil:
 		return err
 	default:
+		// A QEMU that hangs must not prevent its own release.
+		if err := ownerOf(g.Spec).leave(ctx, g.Machine); err != nil {
+			k.Host.Log.Warn("bitmaps or exports may remain in an adopted QEMU; adopt and release it again to remove them",
+				"cluster", c.Name, "guest", g.Spec.Name, "error", err)
+		}
 		if err := ownerOf(g.Spec).end(ctx, g.Machine); err != nil {
 			return err
 		}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
+	"fermata/nodeagent/diskmatch"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -27,6 +29,8 @@ type owner interface {
 	handBack(ctx context.Context, m guest.Machine) error
 	// end kills the machine if it belongs to the agent.
 	end(ctx context.Context, m guest.Machine) error
+	// leave removes what the agent has added to a machine that outlives its guest.
+	leave(ctx context.Context, m guest.Machine) error
 }
 
 // ownerOf returns the implementation for a guest.
@@ -57,6 +61,8 @@ func (launched) handBack(context.Context, guest.Machine) error { return nil }
 
 func (launched) end(ctx context.Context, m guest.Machine) error { return m.Kill(ctx) }
 
+func (launched) leave(context.Context, guest.Machine) error { return nil }
+
 // adopted is for guests whose QEMU somebody else has started. The agent only connects to it.
 type adopted struct{}
 
@@ -79,7 +85,32 @@ func (o adopted) check(ctx context.Context, c *guestCheck) error {
 	if err != nil {
 		return fault.Wrap(fault.Invalid, err, "no QEMU answers at %s", c.spec.Adopt)
 	}
-	return fitToAdopt(c.spec, status, c.image != nil)
+	if err := fitToAdopt(c.spec, status, c.image != nil); err != nil || c.reader == nil {
+		return err
+	}
+	return o.checkWaiting(ctx, c)
+}
+
+// checkWaiting compares a QEMU that waits for a saved state with the image.
+func (adopted) checkWaiting(ctx context.Context, c *guestCheck) (err error) {
+	saved, err := savedMachine(c.image)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("", "fermata-check-") // the guest's own may belong to its last incarnation
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	m, err := qemu.Adopt(ctx, c.spec.Name, c.spec.Adopt, dir)
+	if err != nil {
+		return guest.MachineFault(err)
+	}
+	defer func() { err = errors.Join(err, m.Detach()) }()
+	if err := saved.Compatible(m.State().Fingerprint); err != nil {
+		return guest.MachineFault(err)
+	}
+	return diskmatch.Checkpoint{Reader: c.reader, Image: c.image, Disks: saved.Disks}.Compare(ctx, m.Disks())
 }
 
 // status asks a QEMU for its status. If the agent has adopted it already, it uses the
@@ -115,7 +146,13 @@ func (adopted) start(ctx context.Context, b *builder) error {
 	if err != nil {
 		return err
 	}
-	return fitToAdopt(g.Spec, status, b.image != nil)
+	if err := fitToAdopt(g.Spec, status, b.image != nil); err != nil || b.image == nil {
+		return err
+	}
+	// The check has compared the disks, too, but their owner may have replaced them or QEMU since.
+	return diskmatch.Checkpoint{Reader: b.reader, Image: b.image, Disks: b.saved.Disks, Progress: func(done, total int64) {
+		b.updates.send(&api.CreateGuestsUpdate{Guest: g.Spec.Name, DoneBytes: uint64(done), TotalBytes: uint64(total)})
+	}}.Compare(ctx, found.Disks())
 }
 
 // fitToAdopt refuses to adopt a QEMU in the wrong state. It must be running or, if restored is set,
@@ -135,3 +172,9 @@ func fitToAdopt(spec *api.GuestSpec, status vmm.Status, restored bool) error {
 func (adopted) handBack(ctx context.Context, m guest.Machine) error { return m.Continue(ctx) }
 
 func (adopted) end(context.Context, guest.Machine) error { return nil }
+
+func (adopted) leave(ctx context.Context, m guest.Machine) error {
+	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)
+	defer cancel()
+	return m.Disks().Release(ctx)
+}

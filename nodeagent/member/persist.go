@@ -83,10 +83,10 @@ func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, mode roun
 func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *storage.Meter) (*api.GuestImage, error) {
 	fingerprint, err := g.Machine.Fingerprint(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("read the machine's fingerprint: %w", err)
+		return nil, fmt.Errorf("read the machine's fingerprint: %w", guest.MachineFault(err))
 	}
 	g.report.BypassDropped = wire.BypassDropped(g.Guest) - g.dropped
-	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered)}
+	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered), Storage: guest.StorageUses(fingerprint)}
 	if gi.Files, err = s.node.Images.Below(ctx, g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); err != nil {
 		return nil, err
 	}

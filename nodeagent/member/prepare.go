@@ -70,6 +70,13 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.BypassDropped(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
 	w.chooseReferences(ctx, s, repo)
+	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
+		g.disks, err = g.Owner().BorrowDisks(ctx)
+		return err
+	})
+	if err != nil {
+		return next, err
+	}
 	// The disks write most of their data now, so that the flush before the pause is short.
 	err = s.each(ctx, "flush disks", func(ctx context.Context, g *guestCut) error { return s.askDisksWithin(ctx, g, writeBack) })
 	if err != nil {

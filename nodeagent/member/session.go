@@ -53,7 +53,8 @@ type guestCut struct {
 
 	memory hashedMemory
 
-	volumes []*volume // memory first
+	disks   []guest.Disk // that the checkpoint contains
+	volumes []*volume    // memory first
 	devices []byte
 	frames  []recordedFrames
 	ran     bool // the watchdog resumed the guest while it was being saved

@@ -14,7 +14,6 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -119,9 +118,12 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 			}))
 		}
 	}
-	for _, d := range g.writableDisks() {
-		copier := w.copier(s, g, capture.File{Name: d.Name, Path: hostfile.OverlayPath(g.Dir, d.Name), Trim: true})
-		if s.options.Mode == round.ModeStop {
+	for _, d := range g.disks {
+		var copier *volume // nil: the disk can only be read through QEMU, whatever the mode
+		if d.Overlay != "" {
+			copier = w.copier(s, g, capture.File{Name: d.Name, Path: d.Overlay, Trim: true})
+		}
+		if copier != nil && s.options.Mode == round.ModeStop {
 			g.volumes = append(g.volumes, copier)
 			continue
 		}
@@ -134,20 +136,10 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 	return nil
 }
 
-// writableDisks returns the disks that a checkpoint contains.
-func (g *guestCut) writableDisks() (disks []*api.DiskSpec) {
-	for _, d := range g.Spec.Disks {
-		if !d.ReadOnly {
-			disks = append(disks, d)
-		}
-	}
-	return disks
-}
-
 // writableDisks returns how many disks the checkpoint contains.
 func (s *session) writableDisks() (n int64) {
 	for _, g := range s.guests {
-		n += int64(len(g.writableDisks()))
+		n += int64(len(g.disks))
 	}
 	return n
 }

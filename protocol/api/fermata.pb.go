@@ -5070,8 +5070,9 @@ type CreateGuestsUpdate struct {
 	FramesInjected uint64                 `protobuf:"varint,5,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`
 	// Text for the operator about memory blocks that the guest's image lacks. It is set together
 	// with created.
-	FirmwareReplaced string `protobuf:"bytes,6,opt,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // blocks that contain the node's firmware instead, each with its file
-	MemoryMissing    string `protobuf:"bytes,7,opt,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // blocks that stay empty until the guest is booted from scratch
+	FirmwareReplaced string        `protobuf:"bytes,6,opt,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // blocks that contain the node's firmware instead, each with its file
+	MemoryMissing    string        `protobuf:"bytes,7,opt,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // blocks that stay empty until the guest is booted from scratch
+	Storage          []*StorageUse `protobuf:"bytes,8,rep,name=storage,proto3" json:"storage,omitempty"`                                           // of an adopted guest; set together with created
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5155,6 +5156,75 @@ func (x *CreateGuestsUpdate) GetMemoryMissing() string {
 	return ""
 }
 
+func (x *CreateGuestsUpdate) GetStorage() []*StorageUse {
+	if x != nil {
+		return x.Storage
+	}
+	return nil
+}
+
+// StorageUse names a file, block device or network volume that holds a disk of an adopted guest, or
+// a backing image of the disk.
+type StorageUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Disk          string                 `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
+	Storage       string                 `protobuf:"bytes,2,opt,name=storage,proto3" json:"storage,omitempty"` // equal for two uses, on whichever nodes, only if they use the same storage
+	Writes        bool                   `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StorageUse) Reset() {
+	*x = StorageUse{}
+	mi := &file_fermata_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StorageUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StorageUse) ProtoMessage() {}
+
+func (x *StorageUse) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
+func (*StorageUse) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *StorageUse) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *StorageUse) GetStorage() string {
+	if x != nil {
+		return x.Storage
+	}
+	return ""
+}
+
+func (x *StorageUse) GetWrites() bool {
+	if x != nil {
+		return x.Writes
+	}
+	return false
+}
+
 type StepClocksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Fence         *Fence                 `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
@@ -5165,7 +5235,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5177,7 +5247,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5190,7 +5260,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -5216,7 +5286,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5228,7 +5298,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5241,7 +5311,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -5261,7 +5331,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5273,7 +5343,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5286,7 +5356,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -5312,7 +5382,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5324,7 +5394,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5337,7 +5407,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -5357,7 +5427,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5369,7 +5439,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5382,7 +5452,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -5407,7 +5477,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5419,7 +5489,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5432,7 +5502,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -5447,7 +5517,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5459,7 +5529,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5472,7 +5542,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -5513,7 +5583,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5595,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5608,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -5612,7 +5682,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +5694,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +5707,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 type CutRoundRequest struct {
@@ -5649,7 +5719,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5661,7 +5731,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5674,7 +5744,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -5692,7 +5762,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5774,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +5787,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 type PersistRoundRequest struct {
@@ -5729,7 +5799,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5741,7 +5811,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5754,7 +5824,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -5775,7 +5845,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5787,7 +5857,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5800,7 +5870,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -5840,7 +5910,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5852,7 +5922,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5865,7 +5935,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -5926,14 +5996,16 @@ type GuestImage struct {
 	// zeros instead.
 	ExcludedMemory []*MemoryRange `protobuf:"bytes,4,rep,name=excluded_memory,json=excludedMemory,proto3" json:"excluded_memory,omitempty"`
 	// files lists files of the node that the guest needs and that are not in the image.
-	Files         []*BaseFile `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
+	Files         []*BaseFile   `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
+	Storage       []*StorageUse `protobuf:"bytes,6,rep,name=storage,proto3" json:"storage,omitempty"`       // of an adopted guest; only from a node
+	Checkpoint    string        `protobuf:"bytes,7,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // ID of the checkpoint, for messages; only from the coordinator
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5945,7 +6017,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5958,7 +6030,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -5996,6 +6068,20 @@ func (x *GuestImage) GetFiles() []*BaseFile {
 	return nil
 }
 
+func (x *GuestImage) GetStorage() []*StorageUse {
+	if x != nil {
+		return x.Storage
+	}
+	return nil
+}
+
+func (x *GuestImage) GetCheckpoint() string {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return ""
+}
+
 // BaseFile identifies a file by its content.
 type BaseFile struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -6010,7 +6096,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6022,7 +6108,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6035,7 +6121,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -6087,7 +6173,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6099,7 +6185,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6112,7 +6198,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -6160,7 +6246,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6172,7 +6258,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6185,7 +6271,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -6210,7 +6296,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6222,7 +6308,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6235,7 +6321,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -6677,7 +6763,7 @@ const file_fermata_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\achecked\x18\x03 \x01(\bR\achecked\"\x81\x02\n" +
+	"\achecked\x18\x03 \x01(\bR\achecked\"\xb3\x02\n" +
 	"\x12CreateGuestsUpdate\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x1d\n" +
 	"\n" +
@@ -6687,7 +6773,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12'\n" +
 	"\x0fframes_injected\x18\x05 \x01(\x04R\x0eframesInjected\x12+\n" +
 	"\x11firmware_replaced\x18\x06 \x01(\tR\x10firmwareReplaced\x12%\n" +
-	"\x0ememory_missing\x18\a \x01(\tR\rmemoryMissing\"V\n" +
+	"\x0ememory_missing\x18\a \x01(\tR\rmemoryMissing\x120\n" +
+	"\astorage\x18\b \x03(\v2\x16.fermata.v1.StorageUseR\astorage\"R\n" +
+	"\n" +
+	"StorageUse\x12\x12\n" +
+	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x18\n" +
+	"\astorage\x18\x02 \x01(\tR\astorage\x12\x16\n" +
+	"\x06writes\x18\x03 \x01(\bR\x06writes\"V\n" +
 	"\x11StepClocksRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\")\n" +
@@ -6735,14 +6827,18 @@ const file_fermata_proto_rawDesc = "" +
 	"\fstored_bytes\x18\x04 \x01(\x04R\vstoredBytes\x12(\n" +
 	"\x10new_unique_bytes\x18\x05 \x01(\x04R\x0enewUniqueBytes\x121\n" +
 	"\areports\x18\x06 \x03(\v2\x17.fermata.v1.GuestReportR\areports\x12!\n" +
-	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xdd\x01\n" +
+	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xaf\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\fR\amachine\x121\n" +
 	"\aobjects\x18\x03 \x03(\v2\x17.fermata.v1.ImageObjectR\aobjects\x12@\n" +
 	"\x0fexcluded_memory\x18\x04 \x03(\v2\x17.fermata.v1.MemoryRangeR\x0eexcludedMemory\x12*\n" +
-	"\x05files\x18\x05 \x03(\v2\x14.fermata.v1.BaseFileR\x05files\"\x93\x01\n" +
+	"\x05files\x18\x05 \x03(\v2\x14.fermata.v1.BaseFileR\x05files\x120\n" +
+	"\astorage\x18\x06 \x03(\v2\x16.fermata.v1.StorageUseR\astorage\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\a \x01(\tR\n" +
+	"checkpoint\"\x93\x01\n" +
 	"\bBaseFile\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1d\n" +
@@ -6845,7 +6941,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Cut)(0),                        // 1: fermata.v1.Cut
@@ -6913,32 +7009,33 @@ var file_fermata_proto_goTypes = []any{
 	(*CheckGuestsRequest)(nil),      // 63: fermata.v1.CheckGuestsRequest
 	(*CheckGuestsUpdate)(nil),       // 64: fermata.v1.CheckGuestsUpdate
 	(*CreateGuestsUpdate)(nil),      // 65: fermata.v1.CreateGuestsUpdate
-	(*StepClocksRequest)(nil),       // 66: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 67: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 68: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 69: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 70: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 71: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 72: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 73: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 74: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 75: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 76: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 77: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 78: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 79: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 80: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 81: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 82: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 83: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 84: fermata.v1.FinishRoundReply
-	nil,                             // 85: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 86: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 87: fermata.v1.NICStatus.DropsEntry
+	(*StorageUse)(nil),              // 66: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 67: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 68: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 69: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 70: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 71: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 72: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 73: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 74: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 75: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 76: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 77: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 78: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 79: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 80: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 81: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 82: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 83: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 84: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 85: fermata.v1.FinishRoundReply
+	nil,                             // 86: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 87: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 88: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	37,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	85,  // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	86,  // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	15,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	16,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -6946,7 +7043,7 @@ var file_fermata_proto_depIdxs = []int32{
 	2,   // 6: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	1,   // 7: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	40,  // 8: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	86,  // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	87,  // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 10: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	47,  // 11: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	35,  // 12: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
@@ -6961,7 +7058,7 @@ var file_fermata_proto_depIdxs = []int32{
 	17,  // 21: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	4,   // 22: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
 	39,  // 23: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	87,  // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	88,  // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
 	41,  // 25: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	1,   // 26: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	42,  // 27: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -6980,99 +7077,101 @@ var file_fermata_proto_depIdxs = []int32{
 	58,  // 40: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
 	59,  // 41: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
 	57,  // 42: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	82,  // 43: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	83,  // 43: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
 	61,  // 44: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
 	54,  // 45: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
 	56,  // 46: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
 	60,  // 47: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	80,  // 48: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	81,  // 48: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
 	49,  // 49: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
 	0,   // 50: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
 	62,  // 51: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	54,  // 52: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	54,  // 53: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	38,  // 54: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	54,  // 55: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	54,  // 56: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	72,  // 57: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	2,   // 58: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	1,   // 59: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	72,  // 60: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	72,  // 61: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	79,  // 62: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	80,  // 63: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	41,  // 64: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	82,  // 65: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	57,  // 66: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	81,  // 67: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	72,  // 68: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	6,   // 69: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	7,   // 70: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	9,   // 71: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	10,  // 72: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	11,  // 73: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	12,  // 74: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	14,  // 75: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	18,  // 76: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	19,  // 77: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	21,  // 78: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	23,  // 79: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	24,  // 80: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	25,  // 81: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	27,  // 82: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	28,  // 83: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	30,  // 84: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	31,  // 85: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	33,  // 86: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	51,  // 87: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	55,  // 88: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	63,  // 89: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	62,  // 90: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	66,  // 91: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	68,  // 92: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	70,  // 93: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	31,  // 94: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	33,  // 95: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	73,  // 96: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	75,  // 97: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	77,  // 98: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	83,  // 99: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	37,  // 100: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	8,   // 101: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	37,  // 102: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	36,  // 103: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	36,  // 104: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	13,  // 105: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	37,  // 106: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	36,  // 107: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	20,  // 108: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	22,  // 109: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	40,  // 110: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	36,  // 111: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	26,  // 112: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	36,  // 113: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	29,  // 114: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	47,  // 115: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	32,  // 116: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	34,  // 117: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	52,  // 118: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	47,  // 119: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	64,  // 120: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	65,  // 121: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	67,  // 122: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	69,  // 123: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	71,  // 124: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	32,  // 125: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	34,  // 126: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	74,  // 127: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	76,  // 128: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	78,  // 129: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	84,  // 130: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	100, // [100:131] is the sub-list for method output_type
-	69,  // [69:100] is the sub-list for method input_type
-	69,  // [69:69] is the sub-list for extension type_name
-	69,  // [69:69] is the sub-list for extension extendee
-	0,   // [0:69] is the sub-list for field type_name
+	66,  // 52: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	54,  // 53: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	54,  // 54: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	38,  // 55: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	54,  // 56: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	54,  // 57: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	73,  // 58: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	2,   // 59: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	1,   // 60: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	73,  // 61: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	73,  // 62: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	80,  // 63: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	81,  // 64: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	41,  // 65: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	83,  // 66: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	57,  // 67: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	82,  // 68: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	66,  // 69: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	73,  // 70: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	6,   // 71: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	7,   // 72: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	9,   // 73: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	10,  // 74: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	11,  // 75: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	12,  // 76: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	14,  // 77: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	18,  // 78: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	19,  // 79: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	21,  // 80: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	23,  // 81: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	24,  // 82: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	25,  // 83: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	27,  // 84: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	28,  // 85: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	30,  // 86: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	31,  // 87: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	33,  // 88: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	51,  // 89: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	55,  // 90: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	63,  // 91: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	62,  // 92: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	67,  // 93: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	69,  // 94: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	71,  // 95: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	31,  // 96: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	33,  // 97: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	74,  // 98: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	76,  // 99: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	78,  // 100: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	84,  // 101: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	37,  // 102: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	8,   // 103: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	37,  // 104: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	36,  // 105: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	36,  // 106: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	13,  // 107: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	37,  // 108: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	36,  // 109: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	20,  // 110: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	22,  // 111: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	40,  // 112: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	36,  // 113: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	26,  // 114: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	36,  // 115: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	29,  // 116: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	47,  // 117: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	32,  // 118: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	34,  // 119: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	52,  // 120: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	47,  // 121: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	64,  // 122: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	65,  // 123: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	68,  // 124: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	70,  // 125: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	72,  // 126: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	32,  // 127: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	34,  // 128: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	75,  // 129: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	77,  // 130: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	79,  // 131: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	85,  // 132: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	102, // [102:133] is the sub-list for method output_type
+	71,  // [71:102] is the sub-list for method input_type
+	71,  // [71:71] is the sub-list for extension type_name
+	71,  // [71:71] is the sub-list for extension extendee
+	0,   // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -7093,7 +7192,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   82,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

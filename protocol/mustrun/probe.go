@@ -242,8 +242,19 @@ func moduleRoot() (string, error) {
 // the test ends. It needs the tier Loop.
 func LoopDevice(t testing.TB, file string) string {
 	t.Helper()
+	return loopDevice(t, file, "--read-only")
+}
+
+// WritableLoopDevice is like LoopDevice, but writes to the device change the file.
+func WritableLoopDevice(t testing.TB, file string) string {
+	t.Helper()
+	return loopDevice(t, file)
+}
+
+func loopDevice(t testing.TB, file string, options ...string) string {
+	t.Helper()
 	Need(t, Loop)
-	out, err := exec.Command("losetup", "--find", "--show", "--read-only", file).Output()
+	out, err := exec.Command("losetup", append(options, "--find", "--show", file)...).Output()
 	if err != nil {
 		t.Fatalf("attach %s to a loop device: %v", file, err)
 	}

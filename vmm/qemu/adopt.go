@@ -11,6 +11,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/process"
+	"fermata/vmm/qemu/blockdev"
 	"fermata/vmm/qemu/hardware"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/ramblock"
@@ -155,7 +156,9 @@ func fingerprintForeign(ctx context.Context, mon *monitor.Monitor) (d Fingerprin
 		return d, err
 	}
 	d.MemoryBytes = size.Base + size.Plugged
-	d.Devices, err = hardware.Devices(ctx, mon)
+	if d.Devices, err = hardware.Devices(ctx, mon); err == nil {
+		d.Disks, err = blockdev.List(ctx, mon)
+	}
 	return d, err
 }
 

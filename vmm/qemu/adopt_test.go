@@ -219,7 +219,6 @@ func TestAdopt_RefusesWhatItCannotCapture(t *testing.T) {
 		name, says string
 		args       []string
 	}{
-		{"writes_to_a_disk", disk, []string{"-drive", "format=raw,file=" + disk}},
 		{"private_file", "share=on", []string{"-object", "memory-backend-file,id=ram,size=16M,mem-path=" + ordinary, "-machine", "memory-backend=ram"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -286,7 +285,6 @@ func TestAdopt_NoticesWhatIsPluggedInLater(t *testing.T) {
 		want error
 		says string
 	}{
-		{"writable_disk", []command{node, {"device_add", map[string]any{"driver": "virtio-blk-pci", "drive": "hot", "id": "hotdisk", "bus": "root1"}}}, vmm.ErrForeign, disk},
 		{"memory", []command{
 			{"object-add", map[string]any{"qom-type": "memory-backend-ram", "id": "hotram", "size": 128 << 20}},
 			{"device_add", map[string]any{"driver": "pc-dimm", "id": "dimm", "memdev": "hotram"}},
@@ -313,77 +311,13 @@ func TestAdopt_NoticesWhatIsPluggedInLater(t *testing.T) {
 			if err := m.ReadySave(t.Context()); !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.says) {
 				t.Errorf("ready to save: %v, want %v and %q", err, tc.want, tc.says)
 			}
-			// SaveDevices repeats the checks, except that for disks.
-			if tc.name != "writable_disk" {
-				must(t, m.Stop(t.Context()))
-				if _, err := m.SaveDevices(t.Context()); !errors.Is(err, tc.want) {
-					t.Errorf("save: %v, want %v", err, tc.want)
-				}
-				must(t, m.Continue(t.Context()))
+			// SaveDevices repeats the checks.
+			must(t, m.Stop(t.Context()))
+			if _, err := m.SaveDevices(t.Context()); !errors.Is(err, tc.want) {
+				t.Errorf("save: %v, want %v", err, tc.want)
 			}
+			must(t, m.Continue(t.Context()))
 			wantStatus(t, m, vmm.StatusRunning)
 		})
-	}
-}
-
-// TestAdopt_SnapshotsOfDisks takes snapshots of disks that were plugged into an adopted guest later,
-// with device types and settings that our own machines do not use.
-func TestAdopt_SnapshotsOfDisks(t *testing.T) {
-	mustrun.Need(t, mustrun.QEMU)
-	own := filepath.Join(t.TempDir(), "owner")
-	f := startForeign(t, "tcg", "-machine", machineType, "-device", "virtio-scsi-pci,id=scsi", "-object", "iothread,id=thread",
-		"-device", "pcie-root-port,id=root1,chassis=1", "-qmp", "unix:"+own+",server=on,wait=off")
-	m := adopt(t, f, "guest")
-	owner, err := qmp.Dial(t.Context(), own)
-	must(t, err)
-	defer owner.Close()
-	do := func(name string, arguments map[string]any) {
-		t.Helper()
-		must(t, owner.Execute(t.Context(), name, arguments, nil))
-	}
-	plug := func(node string, device map[string]any) {
-		t.Helper()
-		do("blockdev-add", map[string]any{"driver": "raw", "node-name": node, "file": map[string]any{"driver": "file", "filename": rawDisk(t, node)}})
-		device["drive"] = node
-		do("device_add", device)
-	}
-	plug("a", map[string]any{"driver": "scsi-hd", "id": "scsidisk", "bus": "scsi.0"})
-	plug("b", map[string]any{"driver": "virtio-blk-pci", "id": "threaded", "iothread": "thread", "bus": "root1"})
-	scratch := func() *os.File {
-		t.Helper()
-		file, err := os.Create(filepath.Join(t.TempDir(), "scratch"))
-		must(t, err)
-		t.Cleanup(func() { file.Close() })
-		return file
-	}
-	for disk, device := range map[string]string{"scsidisk": "scsidisk", "/machine/peripheral/threaded/virtio-backend": "/machine/peripheral/threaded/virtio-backend"} {
-		write := func(value int) {
-			t.Helper()
-			do("human-monitor-command", map[string]any{"command-line": fmt.Sprintf(`qemu-io -d %s "write -P %d 0 1M"`, device, value)})
-		}
-		write(1)
-		s, err := m.SnapshotDisk(t.Context(), disk, scratch(), 8<<20)
-		must(t, err)
-		must(t, m.Stop(t.Context()))
-		must(t, s.Fix(t.Context()))
-		must(t, m.Continue(t.Context()))
-		write(2)
-		e, err := s.Open(t.Context())
-		must(t, err)
-		got := make([]byte, 1<<20)
-		if _, err := s.ReadAt(got, 0); err != nil || !bytes.Equal(got, bytes.Repeat([]byte{1}, 1<<20)) {
-			t.Errorf("disk %s: %v, read a %d, want only 1 as at the instant", disk, err, got[0])
-		}
-		if e.Size != 1<<20 || e.Own.Bytes() != 1<<20 {
-			t.Errorf("disk %s: extents %+v, want the whole disk, because it has no base image", disk, e)
-		}
-		must(t, s.Close(t.Context()))
-		write(3)
-	}
-
-	do("blockdev-add", map[string]any{"driver": "null-co", "node-name": "copy", "size": 1 << 20, "read-zeroes": true})
-	do("blockdev-backup", map[string]any{"job-id": "backup", "device": "a", "target": "copy", "sync": "none"})
-	if _, err := m.SnapshotDisk(t.Context(), "scsidisk", scratch(), 8<<20); !errors.Is(err, vmm.ErrDiskBusy) || !strings.Contains(err.Error(), "backup") {
-		t.Errorf("snapshot during the owner's backup: %v, want ErrDiskBusy and the job's name", err)
 	}
 }

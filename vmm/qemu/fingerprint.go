@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"fermata/vmm"
+	"fermata/vmm/qemu/blockdev"
 	"fermata/vmm/qemu/probe"
 )
 
@@ -33,6 +34,9 @@ type Fingerprint struct {
 	KernelSHA256 string   `json:"kernel_sha256,omitempty"`
 	InitrdSHA256 string   `json:"initrd_sha256,omitempty"`
 	Cmdline      string   `json:"cmdline,omitempty"`
+
+	// Disks are the disks of an adopted machine. Their images are recorded for exports, and not compared.
+	Disks []blockdev.Disk `json:"disks,omitempty"`
 }
 
 // Fingerprint returns the fingerprint of the machine that Launch would create from c with
@@ -85,6 +89,7 @@ func (d Fingerprint) Compatible(host Fingerprint) error {
 	for i := range max(len(d.Devices), len(host.Devices)) {
 		same(&p, fmt.Sprintf("device %d", i), at(d.Devices, i), at(host.Devices, i))
 	}
+	p.add(blockdev.Compatible(d.Disks, host.Disks), "disks")
 	if err := p.join(); err != nil {
 		return fmt.Errorf("%w: %w", vmm.ErrIncompatible, err)
 	}

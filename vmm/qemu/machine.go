@@ -126,6 +126,10 @@ func (m *Machine) tidyDisks(ctx context.Context) {
 // State returns the record that Attach needs.
 func (m *Machine) State() State { return m.state }
 
+// Disks returns the machine's disks. Those of an adopted machine must be borrowed there before
+// FlushDisks and SnapshotDisk know them.
+func (m *Machine) Disks() *disk.Disks { return m.disks }
+
 // Name implements vmm.Machine.
 func (m *Machine) Name() string { return m.state.Config.Name }
 
@@ -159,7 +163,7 @@ func (m *Machine) fingerprint(ctx context.Context) (Fingerprint, error) {
 	if d.CPUMissing, err = hardware.MissingFeatures(ctx, m.monitor); err != nil {
 		return d, err
 	}
-	d.Devices, err = m.owner.devices(ctx, m.monitor)
+	err = m.owner.refresh(ctx, m.disks, &d)
 	return d, err
 }
 

@@ -22,8 +22,8 @@ type owner interface {
 	saving(mon *monitor.Monitor) devstate.Machine
 	// disks returns the machine's disks.
 	disks(mon *monitor.Monitor) disk.Config
-	// devices lists the machine's current devices, for its Fingerprint.
-	devices(ctx context.Context, mon *monitor.Monitor) ([]string, error)
+	// refresh enters the machine's current devices and disks into its Fingerprint.
+	refresh(ctx context.Context, disks *disk.Disks, d *Fingerprint) error
 	// savable returns all reasons why the machine cannot be saved now, or nil.
 	savable(ctx context.Context, mon *monitor.Monitor) error
 	// stillSavable repeats the check while the guest is paused for a save. To keep the pause
@@ -67,9 +67,7 @@ func (o launched) disks(mon *monitor.Monitor) disk.Config {
 	return c
 }
 
-func (o launched) devices(context.Context, *monitor.Monitor) ([]string, error) {
-	return o.Fingerprint.Devices, nil
-}
+func (launched) refresh(context.Context, *disk.Disks, *Fingerprint) error { return nil }
 
 func (launched) savable(ctx context.Context, mon *monitor.Monitor) error {
 	return hardware.Savable(ctx, mon)
@@ -126,8 +124,11 @@ func (o adopted) disks(mon *monitor.Monitor) disk.Config {
 	return disk.Config{Monitor: mon, Others: true, Socket: o.Config.disksPath()}
 }
 
-func (adopted) devices(ctx context.Context, mon *monitor.Monitor) ([]string, error) {
-	return hardware.Devices(ctx, mon)
+func (adopted) refresh(ctx context.Context, disks *disk.Disks, d *Fingerprint) (err error) {
+	if d.Devices, err = hardware.Devices(ctx, disks.Monitor); err == nil {
+		d.Disks, err = disks.Describe(ctx)
+	}
+	return err
 }
 
 func (o adopted) savable(ctx context.Context, mon *monitor.Monitor) error {
@@ -135,7 +136,7 @@ func (o adopted) savable(ctx context.Context, mon *monitor.Monitor) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(hardware.Savable(ctx, mon), hardware.Diskless(ctx, mon), ramblock.CheckAdopted(o.Foreign.Memory, blocks))
+	return errors.Join(hardware.Savable(ctx, mon), ramblock.CheckAdopted(o.Foreign.Memory, blocks))
 }
 
 func (adopted) stillSavable(ctx context.Context, mon *monitor.Monitor) error {

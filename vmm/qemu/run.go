@@ -177,7 +177,14 @@ func (m *Machine) FlushDisks(ctx context.Context) error {
 }
 
 // EndFlushes removes what FlushDisks has added to the machine. Until then, no disk can be resized.
-func (m *Machine) EndFlushes(ctx context.Context) error { return m.disks.EndFlushes(ctx) }
+// It also returns borrowed disks, and keeps trying in the background if that fails.
+func (m *Machine) EndFlushes(ctx context.Context) error {
+	if err := m.disks.Return(ctx); err != nil {
+		m.tidyDisks(ctx)
+		return err
+	}
+	return m.disks.EndFlushes(ctx)
+}
 
 // DiskSizes returns the size of each disk in bytes, by its name.
 func (m *Machine) DiskSizes(ctx context.Context) (map[string]int64, error) { return m.disks.Sizes(ctx) }

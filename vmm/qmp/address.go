@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // maxAddress is the longest path that fits sockaddr_un with its final NUL
@@ -44,6 +45,21 @@ func Connect(ctx context.Context, path string) (*net.UnixConn, error) {
 		return nil, err
 	}
 	return conn.(*net.UnixConn), nil
+}
+
+// Bound reports whether a process has the stream socket at path open. That process notices nothing: the
+// kernel refuses to connect a socket of another type (EPROTOTYPE in unix(7)).
+func Bound(path string) bool {
+	addr, release, err := address(path)
+	if err != nil {
+		return false
+	}
+	defer release()
+	conn, err := net.Dial("unixgram", addr)
+	if err == nil {
+		conn.Close()
+	}
+	return errors.Is(err, syscall.EPROTOTYPE)
 }
 
 // Listen creates a listening socket at path, for a monitor or a port of the guest. Only the

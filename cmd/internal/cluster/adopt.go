@@ -31,12 +31,13 @@ changes neither the processes nor their command lines.
 SOCKET is a QMP socket on which the QEMU process listens and that nothing else
 uses (-qmp unix:SOCKET,server=on,wait=off; under libvirt, set it with
 qemu:commandline). Fermata does not switch the networks of adopted guests, so a
-checkpoint does not contain frames in flight between them. The command refuses
-guests with writable disks.
+checkpoint does not contain frames in flight between them. It does contain
+their writable disks.
 
-Checkpoint the cluster like any other. To restart it from a checkpoint, start
-an identical QEMU on the same socket for each guest, with -S -incoming defer,
-and run "fermata restart". To give up the guests and leave them running, use
+Checkpoint the cluster like any other. To restart it from a checkpoint, put the
+disks back with "fermata checkpoints disk export", start an identical QEMU on
+the same socket for each guest, with -S -incoming defer, and run
+"fermata restart". To give up the guests and leave them running, use
 "fermata release".`,
 		Example: `  fermata adopt job42 a=node1:/run/job42/a.qmp b=node2:/run/job42/b.qmp
   fermata checkpoint job42

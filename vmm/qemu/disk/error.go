@@ -57,6 +57,11 @@ func (d *Disks) nameOf(b blockInfo) string {
 			return disk.Name
 		}
 	}
+	for _, disk := range d.onLoan() {
+		if disk.Device == b.QDev {
+			return disk.Name
+		}
+	}
 	if b.Device != "" {
 		return b.Device
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -16,6 +17,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/nbd"
+	"fermata/vmm/qemu/blockdev"
 	"fermata/vmm/qemu/monitor"
 )
 
@@ -38,8 +40,8 @@ type Disk struct {
 type Config struct {
 	Monitor *monitor.Monitor
 	Disks   []Disk
-	// Others reports whether the machine may have more disks than those listed. They are
-	// read-only.
+	// Others reports whether the machine may have more disks than those listed, because it is
+	// adopted; see Borrow.
 	Others bool
 	// Socket is the path of the socket on which QEMU exports the disks.
 	Socket string
@@ -57,6 +59,8 @@ type Disks struct {
 
 	// listens reports whether QEMU has listened on Socket, and no connection has failed since.
 	listens atomic.Bool
+	// borrowed are the writable disks of an adopted machine from Borrow to Return, and otherwise nil.
+	borrowed atomic.Pointer[[]blockdev.Disk]
 
 	changing  *semaphore.Weighted // weight 1; held to add exports, nodes and bitmaps to QEMU, and to remove them
 	snapshots int                 // guarded by changing; number of snapshots so far
@@ -168,7 +172,7 @@ func (d *Disks) flushEach(ctx context.Context) error {
 //
 // Preconditions: the caller holds asking.
 func (d *Disks) connect(ctx context.Context) error {
-	written := slices.DeleteFunc(slices.Clone(d.Disks), func(d Disk) bool { return d.ReadOnly })
+	written := d.written()
 	if len(d.clients) == len(written) {
 		return nil
 	}
@@ -186,7 +190,9 @@ func (d *Disks) connect(ctx context.Context) error {
 	return nil
 }
 
-func (d Disk) export() string { return exportPrefix + d.Node }
+// export returns the id of the disk's export. The names that QEMU invents for nodes begin with #, which
+// an id must not contain.
+func (d Disk) export() string { return exportPrefix + strings.ReplaceAll(d.Node, "#", ".") }
 
 // serve makes QEMU export the disks, unless it already does.
 func (d *Disks) serve(ctx context.Context, disks []Disk) error {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 
+	"fermata/vmm"
 	"fermata/vmm/nbd"
 	"fermata/vmm/qmp"
 )
@@ -46,18 +47,17 @@ func (d *Disks) dial(ctx context.Context, export, metadata string) (*nbd.Client,
 	return c, d.Monitor.Explain(ctx, err)
 }
 
-// listen makes QEMU's NBD server listen on our socket, unless it already does. QEMU logs each
-// connection that only checks this.
+// listen makes QEMU's NBD server listen on our socket, unless it already does.
 //
 // Preconditions: the caller holds changing.
 func (d *Disks) listen(ctx context.Context) error {
 	if d.listens.Load() {
 		return nil
 	}
-	if conn, err := qmp.Connect(ctx, d.Socket); err == nil {
-		conn.Close()
-	} else if err := d.startServer(ctx); err != nil {
-		return err
+	if !qmp.Bound(d.Socket) {
+		if err := d.startServer(ctx); err != nil {
+			return err
+		}
 	}
 	d.listens.Store(true)
 	return nil
@@ -66,11 +66,14 @@ func (d *Disks) listen(ctx context.Context) error {
 // startServer starts the NBD server on a new socket. It first stops a server that has lost its
 // socket, together with its exports. In an adopted machine, the server may belong to somebody else.
 func (d *Disks) startServer(ctx context.Context) error {
-	if !d.Others {
-		var refused *qmp.Error
-		if err := d.Monitor.Execute(ctx, "nbd-server-stop", nil, nil); err != nil && !errors.As(err, &refused) {
-			return err
-		}
+	var err error
+	if d.Others {
+		err = d.stopServer(ctx)
+	} else {
+		err = unlessRefused(d.Monitor.Execute(ctx, "nbd-server-stop", nil, nil))
+	}
+	if err != nil {
+		return err
 	}
 	if err := os.Remove(d.Socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -86,8 +89,13 @@ func (d *Disks) startServer(ctx context.Context) error {
 			"addr": map[string]any{"type": "fd", "data": map[string]string{"str": serverName}},
 		}, nil)
 	}
-	if err != nil {
-		return errors.Join(err, os.Remove(d.Socket))
+	switch {
+	case err == nil:
+		return nil
+	case d.Others && unlessRefused(err) != nil:
+		return err // the server may have started, and stopServer recognises it by the socket
+	case d.Others:
+		err = fmt.Errorf("%w: somebody else uses QEMU's NBD server, for example for a backup or a migration; wait for its end: %w", vmm.ErrDiskBusy, err)
 	}
-	return nil
+	return errors.Join(err, os.Remove(d.Socket))
 }

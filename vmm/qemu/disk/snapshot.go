@@ -53,7 +53,7 @@ type Snapshot struct {
 	id     string // begins the names of everything in QEMU that belongs to the snapshot
 	device string // path of the guest's device
 	node   string // the disk
-	based  bool   // whether the disk has a base image
+	based  bool   // whether the disk has a base image; the owner of an adopted disk may change all its images
 	size   int64  // of the disk
 	since  baseline
 
@@ -189,7 +189,7 @@ func (s *Snapshot) find(ctx context.Context, disk string) (size int64, err error
 		if b.Inserted.Node == "" || b.Inserted.ReadOnly {
 			return 0, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
 		}
-		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0
+		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0 && !s.disks.Others
 		s.size, s.since = b.Inserted.Image.Size, s.since.verify(b)
 		s.disks.records[disk].kept = s.since // a loss is final, even if this snapshot is not kept
 		return s.size, nil

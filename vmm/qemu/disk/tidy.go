@@ -51,7 +51,8 @@ type node struct {
 	Bitmaps []bitmap `json:"dirty-bitmaps"`
 }
 
-// Tidy removes the snapshots that another process has left in QEMU.
+// Tidy removes the snapshots that another process has left in QEMU. In an adopted machine, it also
+// stops our NBD server, unless the disks are borrowed.
 func (d *Disks) Tidy(ctx context.Context) error {
 	if d.none() {
 		return nil
@@ -60,7 +61,10 @@ func (d *Disks) Tidy(ctx context.Context) error {
 		return err
 	}
 	defer d.changing.Release(1)
-	return d.tidy(ctx)
+	if err := d.tidy(ctx); err != nil || !d.Others || d.borrowed.Load() != nil {
+		return err
+	}
+	return d.withdraw(ctx)
 }
 
 // tidy removes everything that belongs to none of our snapshots.
@@ -110,7 +114,7 @@ func (d *Disks) remove(ctx context.Context, unwanted func(id, part string) bool)
 		}
 	}
 	for _, b := range filtered {
-		call, err := unfilter(b, nodes)
+		call, err := d.unfilter(ctx, b, nodes)
 		if err != nil {
 			return err
 		}
@@ -154,7 +158,10 @@ func deleteNode(name string) *qmp.Call {
 }
 
 // unfilter returns the command that makes a device use its disk again instead of our filter.
-func unfilter(b blockInfo, nodes []node) (*qmp.Call, error) {
+func (d *Disks) unfilter(ctx context.Context, b blockInfo, nodes []node) (*qmp.Call, error) {
+	if disk, err := d.below(ctx, b.Inserted.Node); err != nil || disk != "" {
+		return switchDrive(b.devicePath(), disk), err
+	}
 	id, _, _ := parse(b.Inserted.Node)
 	for _, n := range nodes {
 		for _, bitmap := range n.Bitmaps {

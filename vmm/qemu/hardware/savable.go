@@ -61,45 +61,17 @@ func losesState(version qmp.Version, kind string) bool {
 	return version.Less(blockedReasons) && slices.ContainsFunc(silentDevices, func(d string) bool { return strings.HasPrefix(kind, d) })
 }
 
-// Diskless returns an error if the machine has writable disks. A checkpoint would have to
-// contain their data from the same instant as the memory. Errors wrap vmm.ErrForeign.
-//
-// Flash memory does not count. It is a memory block, from which QEMU rewrites the file when
-// the guest continues (pflash_post_load in hw/block/pflash_cfi01.c).
-func Diskless(ctx context.Context, mon *monitor.Monitor) error {
-	var disks []struct {
-		Device   string
-		QDev     string
-		Inserted *struct {
-			File string
-			RO   bool
-		}
-	}
-	if err := mon.Execute(ctx, "query-block", nil, &disks); err != nil {
-		return err
-	}
-	var errs []error
-	for _, d := range disks {
-		if d.Inserted == nil || d.Inserted.RO {
-			continue
-		}
-		flash, err := isFlash(ctx, mon, d.QDev)
-		if err != nil {
-			errs = append(errs, err)
-		} else if !flash {
-			errs = append(errs, fmt.Errorf("%w: it writes to disk %s%s (%s), which a checkpoint would not hold; unplug it, start the guest diskless or with read-only disks, or create it with Fermata",
-				vmm.ErrForeign, d.Device, d.QDev, d.Inserted.File))
-		}
-	}
-	return errors.Join(errs...)
-}
+// servedDisks lists prefixes of device types whose requests bypass QEMU.
+var servedDisks = []string{"vhost-user-blk", "vhost-user-scsi", "vhost-scsi"}
 
-// isFlash reports whether a device is flash memory.
-func isFlash(ctx context.Context, mon *monitor.Monitor, device string) (bool, error) {
-	if !strings.HasPrefix(device, "/machine/") { // an id; the flash of a PC has none
-		return false, nil
-	}
-	var kind string
-	err := mon.Execute(ctx, "qom-get", map[string]string{"path": device, "property": "type"}, &kind)
-	return strings.HasPrefix(kind, "cfi.pflash"), err
+// OwnsItsDisks returns an error if another process or the kernel serves a disk of the machine. Errors
+// wrap vmm.ErrUnsavable.
+func OwnsItsDisks(ctx context.Context, mon *monitor.Monitor) error {
+	return eachPeripheral(ctx, mon, func(path, kind string) error {
+		if !slices.ContainsFunc(servedDisks, func(d string) bool { return strings.HasPrefix(kind, d) }) {
+			return nil
+		}
+		return fmt.Errorf("%w: disk %s (%s) is served outside QEMU, so its writes cannot be captured; attach its image, or an NBD export of it, as virtio-blk or scsi-hd",
+			vmm.ErrUnsavable, filepath.Base(path), kind)
+	})
 }
