@@ -118,6 +118,19 @@ func (r driveRig) io(disk string, commands ...string) {
 	}
 }
 
+// exports exports a disk of a checkpoint, and runs commands of qemu-io on the image.
+func (r driveRig) exports(id, disk string, commands ...string) {
+	r.Helper()
+	args := []string{filepath.Join(r.TempDir(), disk)}
+	r.must(nil, "checkpoints", "disk", "export", id, "g1", disk, args[0])
+	for _, c := range commands {
+		args = append(args, "-c", c)
+	}
+	if err := run(r.Context(), "qemu-io", args...); err != nil {
+		r.Error(err)
+	}
+}
+
 // drivesReport is what the commands checkpoint and restart report about the disks of a guest.
 type drivesReport struct {
 	Read  int64  `json:"disk_read_bytes"`
@@ -195,7 +208,13 @@ func TestDisks_Kinds(t *testing.T) {
 		for _, disk := range writable {
 			r.io(disk, "write -P 6 0 1M")
 		}
-		r.must(nil, "rollback", r.cluster)
+		var from struct {
+			ID string `json:"checkpoint_id"`
+		}
+		r.must(&from, "rollback", r.cluster, "-o", "json")
+		r.exports(from.ID, "raw", "read -P 0 128k 256k", "read -P 4 644k 4k", "read -P 0xba 648k 376k", "read -P 0 1M 7M")
+		r.exports(from.ID, "chain", "read -P 3 4k 4k", "read -P 0xba 512k 448k", "read -P 9 960k 64k", "read -P 5 3M 64k")
+		r.exports(from.ID, "empty", "read -P 2 100G 64k")
 		for _, disk := range writable {
 			r.io(disk, "read -P 1 0 4k", "read -P 3 4k 4k", "read -P 1 8k 120k", "read -P 0 128k 256k", "read -P 1 384k 128k")
 		}

@@ -22,10 +22,7 @@ func DiskParts(own extent.Set, size int64) extent.Set {
 // DiskMap returns the content of a disk's object of kind KindDiskMap, which says which clusters the
 // overlay holds. The arguments are those of DiskParts.
 func DiskMap(own extent.Set, size int64) repository.Source {
-	clusters := make(qcow2.Clusters, qcow2.ClustersLen(size))
-	for e := range DiskParts(own, size).All() {
-		clusters.Add(e)
-	}
+	clusters := qcow2.ClustersOf(own, size)
 	whole := extent.Extent{Len: int64(len(clusters))}
 	return repository.SectionOf(bytes.NewReader(clusters), 0, whole.Len, extent.Of(whole))
 }

@@ -41,7 +41,7 @@ func probe(tier Tier) error {
 	case Libvirt:
 		return inPath("libvirtd", "virsh")
 	case Tools:
-		return inPath("as", "git", "protoc", "systemd-analyze")
+		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
 	case Cgroup:
 		_, err := CgroupDir()
 		return err

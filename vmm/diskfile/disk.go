@@ -128,10 +128,7 @@ func Create(f *os.File, format Format, size int64, data extent.Set) (io.WriterAt
 	if format == Raw {
 		return f, f.Truncate(size)
 	}
-	held := make(qcow2.Clusters, qcow2.ClustersLen(size))
-	for e := range data.Within(extent.Extent{Len: size}).All() {
-		held.Add(e)
-	}
+	held := qcow2.ClustersOf(data, size)
 	layout, err := qcow2.Overlay{Size: size, Held: held, NonZero: held}.Layout()
 	if err != nil {
 		return nil, err

@@ -56,12 +56,7 @@ func (c *Chain) open(path string, format Format) error {
 	if len(c.Layers) == maxChain {
 		return fmt.Errorf("%s: more than %d images in the chain of backing files", path, maxChain)
 	}
-	// O_NONBLOCK keeps a named pipe from blocking us. O_EXCL refuses a block device that is
-	// mounted, and Linux ignores it for other files (open(2)).
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|unix.O_EXCL, 0)
-	if errors.Is(err, unix.EBUSY) {
-		return fmt.Errorf("%s is %w: it is mounted, or a part of another device", path, ErrInUse)
-	}
+	f, err := openUnmounted(path, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
@@ -84,6 +79,32 @@ func (c *Chain) open(path string, format Format) error {
 		return err
 	}
 	return c.open(path, Format(h.BackingFormat))
+}
+
+func openUnmounted(path string, access int) (*os.File, error) {
+	// O_NONBLOCK keeps a named pipe from blocking us. O_EXCL refuses a block device that is
+	// mounted, and Linux ignores it for other files (open(2)).
+	f, err := os.OpenFile(path, access|unix.O_NONBLOCK|unix.O_EXCL, 0)
+	if errors.Is(err, unix.EBUSY) {
+		return nil, fmt.Errorf("%s is %w: it is mounted, or a part of another device", path, ErrInUse)
+	}
+	return f, err
+}
+
+// Claim opens an image in order to overwrite or replace it. Until the file is closed, QEMU and its
+// tools refuse to use it. That needs a file system with locks.
+//
+// On error: ErrInUse, also if somebody only reads the image, or that of the file system.
+func Claim(path string) (*os.File, error) {
+	f, err := openUnmounted(path, os.O_WRONLY)
+	if err != nil {
+		return nil, err
+	}
+	err = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
+	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
+		return nil, errors.Join(fmt.Errorf("%s is %w: QEMU or another program has locked it", path, ErrInUse), f.Close())
+	}
+	return f, nil
 }
 
 // QEMU holds a shared lock on one byte of an image while it may write, and on another one while

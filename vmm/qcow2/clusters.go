@@ -15,6 +15,15 @@ type Clusters []byte
 // ClustersLen returns the length of a set of clusters of a disk of size bytes.
 func ClustersLen(size int64) int64 { return ceilDiv(size, 8*ClusterBytes) }
 
+// ClustersOf returns the clusters of a disk of size bytes that share a byte with parts.
+func ClustersOf(parts extent.Set, size int64) Clusters {
+	c := make(Clusters, ClustersLen(size))
+	for e := range parts.Within(extent.Extent{Len: size}).All() {
+		c.Add(e)
+	}
+	return c
+}
+
 func ceilDiv(a, b int64) int64 { return (a + b - 1) / b }
 
 // Add adds the clusters that share a byte with e.
@@ -35,8 +44,8 @@ func (c Clusters) Add(e extent.Extent) {
 	}
 }
 
-// has reports whether cluster i is in the set.
-func (c Clusters) has(i int64) bool { return i/8 < int64(len(c)) && c[i/8]&(1<<(i%8)) != 0 }
+// Has reports whether cluster i is in the set.
+func (c Clusters) Has(i int64) bool { return i/8 < int64(len(c)) && c[i/8]&(1<<(i%8)) != 0 }
 
 // count returns how many of the clusters from..to-1 are in both sets. from must be a multiple of 8.
 func count(a, b Clusters, from, to int64) (n int64) {

@@ -154,7 +154,7 @@ func (l *Layout) WriteTables(f *os.File) error {
 		}
 		table(tableEntries, func(i int64) uint64 {
 			switch i += t * tableEntries; {
-			case !l.overlay.Held.has(i):
+			case !l.overlay.Held.Has(i):
 				return 0
 			case !l.takesSpace(i):
 				return zeroFlag
@@ -231,7 +231,7 @@ func (d disk) WriteAt(p []byte, off int64) (int, error) {
 }
 
 // takesSpace reports whether the file has a place for the data of cluster i of the disk.
-func (l *Layout) takesSpace(i int64) bool { return l.overlay.Held.has(i) && l.overlay.NonZero.has(i) }
+func (l *Layout) takesSpace(i int64) bool { return l.overlay.Held.Has(i) && l.overlay.NonZero.Has(i) }
 
 // place returns the place of cluster i of the disk, which must take space.
 func (l *Layout) place(i int64) int64 {

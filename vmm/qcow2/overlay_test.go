@@ -101,7 +101,7 @@ func TestOverlay_Content(t *testing.T) {
 			var written []extent.Extent
 			for off := int64(0); off < size; off += page {
 				e := extent.Extent{Off: off, Len: min(page, size-off)}
-				if held.has(off / ClusterBytes) {
+				if held.Has(off / ClusterBytes) {
 					clear(want[e.Off:e.End()])
 				}
 				if off/ClusterBytes%5 == 2 || rng.IntN(3) == 0 {
@@ -120,7 +120,7 @@ func TestOverlay_Content(t *testing.T) {
 					p := make([]byte, e.Len)
 					for i := range p {
 						p[i] = byte(rng.Uint32())
-						if held.has((e.Off + int64(i)) / ClusterBytes) {
+						if held.Has((e.Off + int64(i)) / ClusterBytes) {
 							want[e.Off+int64(i)] = p[i]
 						}
 					}

@@ -24,6 +24,7 @@ func CheckpointCommands(op *verb.Operator) []*cobra.Command {
 	o := &operator{op}
 	return []*cobra.Command{
 		newCheckpointsDiffCommand(o),
+		newCheckpointsDiskCommand(o),
 		newCheckpointsExportCommand(o),
 		newCheckpointsImportCommand(o),
 	}

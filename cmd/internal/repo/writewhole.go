@@ -22,18 +22,48 @@ func writeWhole(path string, write func(io.Writer) error) error {
 }
 
 // writeWholeFile is like writeWhole, for content that is not written from front to back.
-func writeWholeFile(path string, write func(*os.File) error) (err error) {
+func writeWholeFile(path string, write func(*os.File) error) error {
 	if err := checkAbsent(path); err != nil {
 		return err
 	}
+	return writePart(path, write, publish)
+}
+
+// replaceWhole is like writeWholeFile, but replaces the file old, and keeps its owner and mode. Symbolic
+// links to it stay valid.
+func replaceWhole(old *os.File, write func(*os.File) error) error {
+	path, err := filepath.EvalSymlinks(old.Name())
+	if err != nil {
+		return err
+	}
+	info, err := old.Stat()
+	if err != nil {
+		return err
+	}
+	owner := info.Sys().(*syscall.Stat_t)
+	return writePart(path, func(f *os.File) error {
+		if err := errors.Join(f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(info.Mode().Perm())); err != nil {
+			return fault.Wrap(fault.Denied, err, "keep the owner and mode of %s", path)
+		}
+		return write(f)
+	}, func(temp, path string) error {
+		if !isSame(old, path) {
+			return fault.New(fault.Busy, "somebody else has replaced %s meanwhile", path)
+		}
+		return os.Rename(temp, path)
+	})
+}
+
+// writePart writes path.part, and lets publish give it its name once it is durable.
+func writePart(path string, write func(*os.File) error, publish func(temp, path string) error) (err error) {
 	temp := path + ".part"
 	f, err := openPart(temp)
 	if err != nil {
 		return err
 	}
 	defer func() { // remove before unlocking, so as not to remove another process's file
-		if rerr := os.Remove(temp); rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
-			err = errors.Join(err, rerr)
+		if isSame(f, temp) {
+			err = errors.Join(err, os.Remove(temp))
 		}
 		err = errors.Join(err, f.Close())
 	}()

@@ -1,7 +1,6 @@
 package blockdev
 
 import (
-	"syscall"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"fermata/vmm"
 )

@@ -1,7 +1,6 @@
 package blockdev
 
 import (
-	"syscall"
 	"crypto/sha256"
 	"fmt"
 	"net"
@@ -9,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
