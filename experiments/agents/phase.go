@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"syscall"
 
@@ -25,7 +26,7 @@ func phases() []phase {
 	all := []phase{{name: "idle"}}
 	for _, p := range failpoint.Points() {
 		name, ofAgent := strings.CutPrefix(string(p), "nodeagent/")
-		if !ofAgent {
+		if !ofAgent || slices.Contains(failpoint.DiskPoints(), p) { // the guests have no disks
 			continue
 		}
 		command := commandCheckpoint

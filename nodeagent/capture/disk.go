@@ -13,6 +13,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/nodeagent/storage"
+	"fermata/protocol/failpoint"
 	"fermata/vmm"
 )
 
@@ -52,7 +53,7 @@ func (d *Disk) Arm(ctx context.Context, _ bool) error {
 		return errors.Join(err, scratch.Close())
 	}
 	d.snapshot, d.scratch = snapshot, scratch
-	return nil
+	return failpoint.Inject(ctx, failpoint.AgentAfterArmDisk)
 }
 
 // Rearm implements Volume.
@@ -63,7 +64,7 @@ func (d *Disk) Fix(ctx context.Context, _ time.Duration, _ Hidden) (Instant, err
 	if err := d.snapshot.Fix(ctx); err != nil {
 		return nil, d.wrap("take", err)
 	}
-	return &diskInstant{disk: d}, nil
+	return &diskInstant{disk: d}, failpoint.Inject(ctx, failpoint.AgentAfterFixDisk)
 }
 
 // Disarm implements Volume. It also ends the instant.
@@ -71,10 +72,11 @@ func (d *Disk) Disarm() error {
 	if d.snapshot == nil {
 		return nil
 	}
+	injected := failpoint.Inject(context.Background(), failpoint.AgentBeforeCloseDisk)
 	_ = d.scratch.Close() // nobody reads what was written
 	ctx, cancel := context.WithTimeout(context.Background(), closeBudget)
 	defer cancel()
-	return d.wrap("end", d.snapshot.Close(ctx))
+	return errors.Join(injected, d.wrap("end", d.snapshot.Close(ctx)))
 }
 
 // wrap adds the operation and the disk to an error, and unix.ENOSPC if the scratch file was the
@@ -119,7 +121,7 @@ func (i *diskInstant) Open(ctx context.Context) ([]Object, error) {
 	return []Object{
 		{storage.KindDiskData, d.Name, diskSource{d, extents}},
 		{storage.KindDiskMap, d.Name, storage.DiskMap(extents.Own, extents.Size)},
-	}, nil
+	}, failpoint.Inject(ctx, failpoint.AgentAfterOpenDisk)
 }
 
 // Whole implements Instant.
@@ -141,6 +143,9 @@ type diskSource struct {
 
 // ReadAt implements repository.Source.
 func (s diskSource) ReadAt(p []byte, off int64) (int, error) {
+	if err := failpoint.Inject(context.Background(), failpoint.AgentBeforeReadDisk); err != nil {
+		return 0, err
+	}
 	n, err := s.disk.snapshot.ReadAt(p, off)
 	if err == io.EOF {
 		return n, err

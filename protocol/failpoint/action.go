@@ -17,13 +17,14 @@ const (
 	kindTerm
 	kindStop
 	kindHang
+	kindHold
 )
 
 // Action is what happens when the process reaches an armed point. Create one with
 // ParseAction.
 type Action struct {
 	kind  kind
-	text  string        // of an error
+	text  string        // of an error; the path of a hold
 	delay time.Duration // of a delay
 	on    int           // act only the on-th time that the point is reached; zero: each time
 }
@@ -63,8 +64,10 @@ func ParseAction(s string) (Action, error) {
 		a.kind = kindStop
 	case name == "hang" && !hasArg:
 		a.kind = kindHang
+	case name == "hold" && arg != "":
+		a.kind, a.text = kindHold, arg
 	default:
-		return Action{}, fmt.Errorf("failpoint action %q: want error, error(TEXT), delay(TIME), kill, term, stop or hang", s)
+		return Action{}, fmt.Errorf("failpoint action %q: want error, error(TEXT), delay(TIME), kill, term, stop, hang or hold(PATH)", s)
 	}
 	return a, nil
 }

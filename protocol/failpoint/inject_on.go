@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/protocol/wait"
 )
 
 // Enabled reports whether points can be armed in this build.
@@ -72,6 +74,8 @@ func (a *arming) do(ctx context.Context, p Point) error {
 		return a.wait(ctx, p, timer.C)
 	case kindHang:
 		return a.wait(ctx, p, nil)
+	case kindHold:
+		return hold(ctx, a.action.text)
 	case kindKill:
 		return signal(p, syscall.SIGKILL)
 	case kindTerm:
@@ -92,6 +96,17 @@ func (a *arming) wait(ctx context.Context, p Point, end <-chan time.Time) error 
 	case <-a.gone:
 		return nil
 	}
+}
+
+// hold creates a file and waits until it is gone.
+func hold(ctx context.Context, path string) error {
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return err
+	}
+	return wait.Until(ctx, 5*time.Millisecond, func() (bool, error) {
+		_, err := os.Stat(path)
+		return err != nil, nil
+	})
 }
 
 // signal sends sig to the calling thread, which receives it before tgkill(2)

@@ -24,6 +24,7 @@
 //	term         the process receives SIGTERM, as from a service manager, and continues
 //	stop         the process receives SIGSTOP: it stays alive, but does nothing
 //	hang         Inject does not return until its context ends
+//	hold(PATH)   Inject creates this file, and returns when the test has removed it
 //
 // With @N after an action, it happens only when the point is reached for the N-th time.
 //
@@ -95,9 +96,23 @@ const (
 	AgentBeforeRelease       Point = "nodeagent/before-release"
 )
 
+// The points in the live capture of a disk. A round reaches them once for each disk, or more often.
+const (
+	AgentAfterArmDisk    Point = "nodeagent/after-arm-disk"
+	AgentAfterFixDisk    Point = "nodeagent/after-fix-disk"
+	AgentAfterOpenDisk   Point = "nodeagent/after-open-disk"
+	AgentBeforeReadDisk  Point = "nodeagent/before-read-disk"
+	AgentBeforeCloseDisk Point = "nodeagent/before-close-disk"
+)
+
+// DiskPoints lists the points in the live capture of a disk, in their order.
+func DiskPoints() []Point {
+	return []Point{AgentAfterArmDisk, AgentAfterFixDisk, AgentAfterOpenDisk, AgentBeforeReadDisk, AgentBeforeCloseDisk}
+}
+
 // Points lists every point that can be armed.
 func Points() []Point {
-	return []Point{
+	return append([]Point{
 		CoordinatorBeforeStore, CoordinatorAfterStore, CoordinatorAfterPrepare, CoordinatorAfterCut,
 		CoordinatorAfterPersist, CoordinatorBeforeCommit, CoordinatorAfterCommit, CoordinatorBeforeAbort,
 		CoordinatorAfterAbort, CoordinatorAfterFinish, CoordinatorAfterElection, CoordinatorAfterCheck,
@@ -108,5 +123,5 @@ func Points() []Point {
 		AgentAfterRecordChannels, AgentBeforeResume, AgentAfterResume, AgentBeforePersist, AgentAfterPersist,
 		AgentBeforeJournal, AgentAfterJournal, AgentBeforeFinish, AgentAfterFinish, AgentAfterCreate,
 		AgentBeforeRelease,
-	}
+	}, DiskPoints()...)
 }
