@@ -59,7 +59,7 @@ type DiskSnapshot interface {
 
 	// Close ends the snapshot and removes everything that it needed in the machine. It is
 	// idempotent. The guest keeps running. If Close fails, for example because the scratch file
-	// does not answer, the next call of SnapshotDisk or the next handle removes the rest.
+	// does not answer, the machine keeps trying in the background.
 	Close(ctx context.Context) error
 }
 

@@ -100,27 +100,30 @@ func Attach(ctx context.Context, s State) (*Machine, error) {
 }
 
 // tidyDisks removes the snapshots that an earlier process has left. The guest runs with them, too, but
-// their scratch files grow. If the first attempt fails, others follow in the background until the
-// machine has ended or is detached.
+// their scratch files grow.
 func (m *Machine) tidyDisks(ctx context.Context) {
-	try := func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, cleanupTime)
-		defer cancel()
+	ctx, cancel := context.WithTimeout(ctx, cleanupTime)
+	defer cancel()
+	tidy := func(ctx context.Context) error {
 		if err := m.disks.Tidy(ctx); err != nil {
 			return err
 		}
 		return m.disks.Unexport(ctx)
 	}
-	if try(ctx) == nil {
-		return
+	if tidy(ctx) != nil {
+		go keepTidying(tidy)
 	}
-	go func() {
-		ctx := context.Background()
-		_ = wait.Until(ctx, tidyEvery, func() (done bool, err error) { // only ctx could end it with an error
-			err = try(ctx)
-			return err == nil || errors.Is(err, vmm.ErrGone) || errors.Is(err, vmm.ErrDetached), nil
-		})
-	}()
+}
+
+// keepTidying repeats a clean-up that has failed until it succeeds, or until the machine has ended or
+// is detached.
+func keepTidying(tidy func(context.Context) error) {
+	_ = wait.Until(context.Background(), tidyEvery, func() (done bool, err error) { // only its context could end it with an error
+		ctx, cancel := context.WithTimeout(context.Background(), cleanupTime)
+		defer cancel()
+		err = tidy(ctx)
+		return err == nil || errors.Is(err, vmm.ErrGone) || errors.Is(err, vmm.ErrDetached), nil
+	})
 }
 
 // State returns the record that Attach needs.

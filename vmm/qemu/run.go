@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
@@ -223,4 +224,16 @@ func (s diskSnapshot) Fix(ctx context.Context) error {
 		return err
 	}
 	return s.Snapshot.Fix(ctx)
+}
+
+// Close implements vmm.DiskSnapshot. The next snapshot may be hours away, and until then a filter that
+// stays would slow down the guest's writes and fill its scratch file.
+func (s diskSnapshot) Close(ctx context.Context) error {
+	err := s.Snapshot.Close(ctx)
+	if err != nil {
+		go keepTidying(func(ctx context.Context) error {
+			return errors.Join(s.Snapshot.Close(ctx), s.machine.disks.Tidy(ctx)) // Close may have started an NBD server
+		})
+	}
+	return err
 }

@@ -3,6 +3,7 @@ package qemu_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"fermata/protocol/wait/waittest"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
+	"fermata/vmm/qmp"
 )
 
 // overlayDisk returns a disk of 8 MiB that has an overlay of its own, with an unlimited size if quota
@@ -115,6 +117,29 @@ func TestSnapshotDisk_Machine(t *testing.T) {
 	must(t, s.Intact(t.Context()))
 	must(t, s.Close(t.Context()))
 	must(t, m.FlushDisks(t.Context()))
+}
+
+// TestSnapshotDisk_CloseThatFails ends a snapshot too late, as an agent does that was stopped meanwhile.
+func TestSnapshotDisk_CloseThatFails(t *testing.T) {
+	c := smallConfig(t, "late")
+	c.Disks = []qemu.Disk{overlayDisk(t, 0)}
+	m := launch(t, c)
+	s, err := prepareSnapshot(t, m)
+	must(t, err)
+	must(t, s.Fix(t.Context()))
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if s.Close(ended) == nil {
+		t.Fatal("Close has succeeded after the end of its context")
+	}
+	mon, err := qmp.Dial(t.Context(), m.State().WatchdogPath)
+	must(t, err)
+	defer mon.Close()
+	waittest.Until(t, budget, "the filter to be removed", func() bool {
+		var nodes json.RawMessage
+		must(t, mon.Execute(t.Context(), "query-named-block-nodes", nil, &nodes))
+		return !bytes.Contains(nodes, []byte("copy-before-write"))
+	})
 }
 
 func TestSnapshotDisk_RefusesMigration(t *testing.T) {

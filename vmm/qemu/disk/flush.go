@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/sys/unix"
 
 	"fermata/vmm"
 	"fermata/vmm/nbd"
@@ -93,10 +94,17 @@ func (d *Disks) Flush(ctx context.Context) error {
 
 // flush is Flush for a caller that holds asking.
 func (d *Disks) flush(ctx context.Context) error {
-	if err := d.connect(ctx); err != nil {
-		return err
+	try := func() error {
+		if err := d.connect(ctx); err != nil {
+			return err
+		}
+		return d.flushEach(ctx)
 	}
-	if err := d.flushEach(ctx); err != nil {
+	err := try()
+	if errors.Is(err, unix.EPIPE) { // a connection was closed since its last use, which says nothing about the disk
+		err = try()
+	}
+	if err != nil {
 		return err
 	}
 	if err := d.flushScratches(ctx); err != nil {

@@ -361,6 +361,8 @@ func (s *Snapshot) explain(ctx context.Context, err error) error {
 		return err
 	case errors.Is(err, unix.EINVAL): // QEMU translates EACCES of the filter to this error
 		return fmt.Errorf("%w: the guest's writes could not wait for its scratch file, which is full or slow", vmm.ErrSnapshotBroken)
+	case errors.Is(err, unix.EPIPE) || errors.Is(err, unix.ECONNRESET) || errors.Is(err, io.ErrUnexpectedEOF):
+		return s.disks.Monitor.Explain(ctx, fmt.Errorf("%w: the connection to QEMU was cut: %w", vmm.ErrSnapshotBroken, err))
 	default:
 		return s.disks.Monitor.Explain(ctx, err) // the machine may have ended
 	}
