@@ -16,7 +16,10 @@ import (
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/vmm"
+	"fermata/vmm/uffd"
 )
 
 // session is the state of one round on this node, including everything that it has saved so far.
@@ -88,7 +91,11 @@ func (s *session) each(ctx context.Context, step string, f func(context.Context,
 	group, ctx := errgroup.WithContext(ctx)
 	for _, g := range s.guests {
 		group.Go(func() error {
-			if err := f(ctx, g); err != nil {
+			err := f(ctx, g)
+			if fault.ClassOf(err) == fault.Internal && (errors.Is(err, vmm.ErrGone) || errors.Is(err, uffd.ErrRevoked)) {
+				err = captureFault(err) // both can happen in every step
+			}
+			if err != nil {
 				return fmt.Errorf("%s: guest %s: %w", step, g.Spec.Name, err)
 			}
 			return nil

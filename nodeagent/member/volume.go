@@ -354,6 +354,8 @@ func (v *volume) addTo(image *api.GuestImage, report *api.GuestReport) {
 // captureFault adds the class to an error that occurred while captured memory was stored.
 func captureFault(err error) error {
 	switch {
+	case errors.Is(err, vmm.ErrGone):
+		return fault.WithHint(fault.Wrap(fault.Aborted, err, ""), "use `fermata rollback` to go back to a checkpoint")
 	case errors.Is(err, capture.ErrStalled):
 		return fault.Wrap(fault.Deadline, err, "capture")
 	case errors.Is(err, uffd.ErrRevoked):
