@@ -82,6 +82,7 @@ bridges to one network. A specification can use it as an uplink or a bridge.
 	f.BoolVar(&cfg.Encrypt, "encrypt", false, "encrypt checkpoints with DIR/repository.key")
 	f.Int64Var(&cfg.NodeMemoryMiB, "node-memory", 4096, "each node's memory for guests, in `MiB`")
 	f.Int64Var(&cfg.NodeCaptureMiB, "node-capture", 1024, "each node's memory for copies, in `MiB`")
+	f.Int64Var(&cfg.NodeScratchMiB, "node-scratch", 0, "limit of each node's scratch files, in `MiB`")
 	log.add(cmd)
 	verb.Require(cmd, "dir")
 	return cmd

@@ -59,6 +59,7 @@ type Config struct {
 	NodeMemoryMiB  int64 // each node's memory for guests; default 4096
 	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024
 	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
+	NodeScratchMiB int64 // each node's scratch_mib
 
 	Exe      string // the fermata binary; default: this one
 	LogLevel string // log level of the daemons; default info
@@ -114,8 +115,8 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf("--bridge %q: want a name of up to 15 characters without a space or a slash, each name once", b))
 		}
 	}
-	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 {
-		errs = append(errs, errors.New("--node-memory and --node-capture must not be negative"))
+	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
+		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
 	}
 	return errors.Join(append(errs, layout{c.Dir}.check())...)
 }
@@ -315,6 +316,7 @@ type agentSettings struct {
 	CA           string   `yaml:"ca"`
 	MemoryMiB    int64    `yaml:"memory_mib"`
 	CaptureMiB   int64    `yaml:"capture_mib"`
+	ScratchMiB   int64    `yaml:"scratch_mib,omitempty"`
 
 	Bridges map[string]string `yaml:"bridges,omitempty"`
 
@@ -345,6 +347,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},
+		ScratchMiB:   l.cfg.NodeScratchMiB,
 	})
 	if err != nil {
 		return nil, err
