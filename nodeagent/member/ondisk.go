@@ -22,10 +22,15 @@ type hashedMemory struct {
 	others  overlap.Sample // all other pages
 }
 
+// hasDisks reports whether a guest has disks. Those of an adopted guest are not in its specification.
+func (g *guestCut) hasDisks() bool {
+	return len(g.Spec.Disks) > 0 || slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks })
+}
+
 // noteHashed returns the function that notes the pages of an object, for PutOptions.Hashed.
 func (s *session) noteHashed(g *guestCut, kind string) func(leaf object.ID, pages []object.ID) {
 	switch {
-	case !slices.ContainsFunc(s.guests, func(g *guestCut) bool { return len(g.Spec.Disks) > 0 }) && len(s.referred) == 0:
+	case !slices.ContainsFunc(s.guests, (*guestCut).hasDisks) && len(s.referred) == 0:
 		return nil
 	case kind != storage.KindMemory:
 		return func(leaf object.ID, pages []object.ID) {
