@@ -1,7 +1,6 @@
 package member
 
 import (
-	"context"
 	"slices"
 	"sync/atomic"
 
@@ -61,7 +60,7 @@ func (s *session) noteBase(ref object.Ref) func(pages []object.ID) {
 }
 
 // countMemoryOnDisk completes the reports when all volumes are stored.
-func (s resumedSession) countMemoryOnDisk(ctx context.Context) {
+func (s resumedSession) countMemoryOnDisk() {
 	present := map[object.ID]bool{}
 	for _, g := range s.guests {
 		for _, v := range g.volumes {

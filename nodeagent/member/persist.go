@@ -60,7 +60,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	if err != nil {
 		return nil, fmt.Errorf("persist: make packs durable: %w", err)
 	}
-	s.countMemoryOnDisk(ctx)
+	s.countMemoryOnDisk()
 	image.Packs = result.Packs
 	image.StoredBytes = result.StoredBytes
 	image.NewUniqueBytes = result.NewUniqueBytes
