@@ -3,6 +3,7 @@ package coordinator_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -56,11 +57,48 @@ func TestRestart_HoldsItsCheckpoint(t *testing.T) {
 	}
 }
 
+// TestRestart_HoldsForLazyDisks changes the leader during a restart and after it. The hold must last
+// until the disks are complete, and no longer.
+func TestRestart_HoldsForLazyDisks(t *testing.T) {
+	l := newRig(t, "n1")
+	first := l.ready(0)
+	spec := append(specOf("web", "a"), "    disks: [{name: root, path: /srv/base.raw, format: raw}]\n"...)
+	_, err := first.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: spec})
+	if err == nil {
+		_, err = first.startCluster("web")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	first.mustCheckpoint("web")
+	second := l.standby(1)
+	l.agents["n1"].LazyDisks(1)
+	ended := l.park("n1", coordinatortest.Release, make(chan struct{}), func() error {
+		_, err := first.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
+		return err
+	})
+	l.election.Depose()
+	wantFault(t, <-ended, fault.Unknown)
+	l.settled()
+	second.stop()
+	held := func() bool {
+		claims, _ := filepath.Glob(filepath.Join(l.repoDir(), "claims", "web", fmt.Sprintf("*0%d.*", l.agents["n1"].Epoch("web"))))
+		return len(claims) > 0
+	}
+	if !held() {
+		t.Fatal("the hold has ended although data is missing")
+	}
+	l.agents["n1"].LazyDisks(0)
+	l.await("the end of the hold", func() bool { return !held() })
+}
+
 func TestRestart_WarnsWithoutAHold(t *testing.T) {
 	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.taken("web", 1)
 	l.readOnly(syscall.ENOSPC)
+	_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true, Disks: api.DiskLoading_DISK_LOADING_LAZY})
+	wantFault(t, err, fault.NoSpace, "--lazy-disks")
 	report, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
 	if w := report.GetWarnings(); err != nil || len(w) != 1 || !strings.Contains(w[0], "no hold") {
 		t.Errorf("rollback: %v, %v; want a warning about the hold", report, err)

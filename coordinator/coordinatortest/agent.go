@@ -57,6 +57,7 @@ type Agent struct {
 	calls       []Call              // in order of arrival; guarded by mu
 	broken      []string            // promises that the caller broke; guarded by mu
 	ahead       time.Duration       // how far the node's clock is ahead; guarded by mu
+	uncopied    uint64              // bytes that the disks of each guest lack; guarded by mu
 	replaced    string              // firmware that images lack; guarded by mu
 	missing     string              // other memory that images lack; guarded by mu
 }
@@ -267,6 +268,13 @@ func (a *Agent) Lack(replaced, missing string) {
 	a.replaced, a.missing = replaced, missing
 }
 
+// LazyDisks makes all guests report that so many bytes of their disks are missing.
+func (a *Agent) LazyDisks(missing uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.uncopied = missing
+}
+
 // Guests returns all guests of a cluster, running or not.
 func (a *Agent) Guests(name string) []string {
 	a.mu.Lock()
@@ -357,7 +365,7 @@ func (a *Agent) info() *api.NodeInfo {
 			spec := c.guests[g].spec
 			info.Guests = append(info.Guests, &api.GuestStatus{
 				Cluster: name, Name: g, Node: a.cfg.Name, State: state, MemoryBytes: spec.GetMemoryBytes(), Vcpus: spec.GetVcpus(), Pid: 1,
-				Epoch: c.epoch, Reason: c.guests[g].stalled,
+				Epoch: c.epoch, Reason: c.guests[g].stalled, DiskMissingBytes: a.uncopied,
 			})
 			if ended := c.guests[g].ended; ended != "" {
 				last := info.Guests[len(info.Guests)-1]
