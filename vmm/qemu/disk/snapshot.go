@@ -30,6 +30,10 @@ const (
 	readers = 4
 
 	pageBytes = 4096
+
+	// cachedDisk is the size of the largest disk for which QEMU keeps all tables of the scratch file in
+	// memory (DEFAULT_L2_CACHE_MAX_SIZE in block/qcow2.h).
+	cachedDisk = 256 << 30
 )
 
 // record is what we remember about the snapshots of one disk.
@@ -309,6 +313,11 @@ func (s *Snapshot) zeros(ctx context.Context) (extent.Set, error) {
 	const allocation, zero = "base:allocation", 2 // see the specification of NBD
 	part := layers
 	if s.based {
+		if s.size > cachedDisk {
+			// To answer, the view may have to write a table of the scratch file. QEMU aborts if there is
+			// no space for it (cbw_co_snapshot_block_status in block/copy-before-write.c).
+			return extent.Set{}, nil
+		}
 		part = view // it looks only at the topmost image, and the file system of a base image may hang
 	}
 	now, err := s.where(ctx, part, allocation, func(flags uint32) bool { return flags&zero != 0 })
