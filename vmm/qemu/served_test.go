@@ -6,16 +6,18 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"fermata/imageio/extent"
-	"fermata/protocol/mustrun"
+	"fermata/protocol/wait/waittest"
 	"fermata/vmm/nbd"
 	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/served"
 	"fermata/vmm/qmp"
-	"fermata/vmm/vmmtest"
 )
 
 // servedFile is a file behind an NBD server.
@@ -31,41 +33,86 @@ func (s servedFile) WriteAt(_ context.Context, p []byte, off int64) (int, error)
 func (servedFile) Discard(context.Context, extent.Extent) error { return nil }
 func (servedFile) Flush(context.Context) error                  { return nil }
 
-// TestLeaveServer switches to the file below an open snapshot. Afterwards the disk works without its
-// server, and its file can grow.
-func TestLeaveServer(t *testing.T) {
-	mustrun.Need(t, mustrun.QEMU)
-	dir := t.TempDir()
-	create := func(name string) *os.File {
-		f, err := os.Create(filepath.Join(dir, name))
-		must(t, err)
-		t.Cleanup(func() { f.Close() })
-		return f
+// hangingFile is a servedFile whose reads wait while gate is locked. They report that to waiting.
+type hangingFile struct {
+	servedFile
+	gate    sync.RWMutex
+	waiting atomic.Bool
+}
+
+func (h *hangingFile) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	if !h.gate.TryRLock() {
+		h.waiting.Store(true)
+		h.gate.RLock()
 	}
+	defer h.gate.RUnlock()
+	return h.servedFile.ReadAt(ctx, p, off)
+}
+
+// launchServed launches a machine whose disk is behind a server in dir. stop ends the server.
+func launchServed(t *testing.T, dir string) (m *qemu.Machine, file *hangingFile, stop func()) {
+	t.Helper()
+	c := smallConfig(t, "served")
+	f, err := os.Create(filepath.Join(dir, "disk"))
+	must(t, err)
+	t.Cleanup(func() { f.Close() })
 	const fileBytes = 4 << 20
-	f := create("disk")
 	must(t, qcow2.Empty(16<<20).WriteTables(f))
 	must(t, f.Truncate(fileBytes))
 	l, err := qmp.Listen(filepath.Join(dir, served.SocketName))
 	must(t, err)
-	serving, stop := context.WithCancel(t.Context())
-	defer stop()
+	serving, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	server := nbd.Server{Exports: []nbd.Export{{Size: fileBytes, Reader: servedFile{f}, Writer: servedFile{f}}}}
+	file = &hangingFile{servedFile: servedFile{f}}
+	server := nbd.Server{Exports: []nbd.Export{{Size: fileBytes, Reader: file, Writer: file}}}
 	go func() { ended <- server.Serve(serving, l) }()
-
-	memory, err := os.MkdirTemp("/dev/shm", "served-test-")
-	must(t, err)
-	defer os.RemoveAll(memory)
-	ctx := t.Context()
-	m, err := qemu.Launch(ctx, qemu.Config{
-		Name: "g", Accel: qemu.TCG, Machine: "pc-q35-7.2", CPU: "qemu64", MemoryBytes: vmmtest.ProgramMemory, VCPUs: 1,
-		Kernel: programFile(t), Dir: filepath.Join(dir, "g"), MemoryDir: memory,
-		Disks: []qemu.Disk{{Name: "data", Path: f.Name(), Format: qemu.QCOW2, Server: dir}},
+	stop = sync.OnceFunc(func() {
+		cancel()
+		must(t, <-ended)
 	})
+	t.Cleanup(stop)
+	c.Disks = []qemu.Disk{{Name: "data", Path: f.Name(), Format: qemu.QCOW2, Server: dir}}
+	return launch(t, c), file, stop
+}
+
+// TestSnapshotDisk_OurReadHangs gives up a snapshot while a read of it waits for the disk. The guest
+// needs nothing from the disk, so QEMU must keep running.
+func TestSnapshotDisk_OurReadHangs(t *testing.T) {
+	m, file, _ := launchServed(t, t.TempDir())
+	ctx := t.Context()
+	must(t, diskIO(ctx, m, "data", "write 0 1M"))
+	s, err := prepareSnapshot(t, m)
 	must(t, err)
-	defer m.Detach()
-	defer m.Kill(ctx)
+	must(t, m.FlushDisks(ctx))
+	must(t, s.Fix(ctx))
+	must(t, m.Continue(ctx))
+	awaitSteps(t, m, 50) // the firmware resets the disk, which waits for all requests
+	_, err = s.Open(ctx)
+	must(t, err)
+
+	file.gate.Lock()
+	answer := sync.OnceFunc(file.gate.Unlock)
+	defer answer()
+	go s.ReadAt(make([]byte, 4096), 0) // Close ends it
+	waittest.Until(t, budget, "the read to hang", file.waiting.Load)
+	for _, end := range []func(context.Context) error{s.Close, m.EndFlushes} {
+		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		t.Log(end(short)) // cannot succeed yet
+		cancel()
+		long, cancel := context.WithTimeout(ctx, 10*time.Second)
+		_, err := m.Status(long)
+		cancel()
+		must(t, err)
+	}
+	answer()
+	must(t, s.Close(ctx))
+}
+
+// TestLeaveServer switches to the file below an open snapshot. Afterwards the disk works without its
+// server, and its file can grow.
+func TestLeaveServer(t *testing.T) {
+	dir, ctx := t.TempDir(), t.Context()
+	m, file, stop := launchServed(t, dir)
 	leave := func(want bool) {
 		t.Helper()
 		if done, err := m.LeaveServer(ctx, dir); done != want || err != nil {
@@ -74,7 +121,7 @@ func TestLeaveServer(t *testing.T) {
 	}
 	must(t, m.Continue(ctx))
 	must(t, diskIO(ctx, m, "data", "write -P 1 0 1M"))
-	s, err := m.SnapshotDisk(ctx, "data", create("scratch"), 32<<20)
+	s, err := prepareSnapshot(t, m)
 	must(t, err)
 	must(t, m.Stop(ctx))
 	leave(false)
@@ -84,7 +131,6 @@ func TestLeaveServer(t *testing.T) {
 	must(t, err)
 	leave(true)
 	stop()
-	must(t, <-ended)
 	leave(true)
 
 	must(t, diskIO(ctx, m, "data", "write -P 2 512k 8M"))
@@ -94,7 +140,7 @@ func TestLeaveServer(t *testing.T) {
 	}
 	must(t, s.Close(ctx))
 	must(t, m.FlushDisks(ctx))
-	if out, err := exec.Command("qemu-io", "-rU", "-c", "read -P 1 0 512k", "-c", "read -P 2 512k 8M", f.Name()).CombinedOutput(); err != nil {
+	if out, err := exec.Command("qemu-io", "-rU", "-c", "read -P 1 0 512k", "-c", "read -P 2 512k 8M", file.f.Name()).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

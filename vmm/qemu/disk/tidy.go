@@ -109,7 +109,7 @@ func (d *Disks) remove(ctx context.Context, unwanted func(id, part string) bool)
 	}
 	var calls []*qmp.Call
 	for _, n := range nodes { // the filter cannot be exchanged while the view uses it
-		if is(n.Name) && strings.HasSuffix(n.Name, view) {
+		if is(n.Name) && isView(n.Name) {
 			calls = append(calls, deleteNode(n.Name))
 		}
 	}
@@ -234,29 +234,39 @@ func (d *Disks) exportNode(ctx context.Context, name string) error {
 }
 
 // unexport removes exports and waits until QEMU has closed them.
+//
+// QEMU closes an export when its requests have ended, and then waits in its main loop for all other
+// requests to the disk. A read of ours through a view may hang, and would then stop the guest. So the
+// views go first, and the others stay while QEMU is closing any view.
 func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
-	begun := map[string]bool{}
 	return wait.Until(ctx, exportPoll, func() (bool, error) {
-		exports, err := d.exports(ctx)
-		if err != nil {
+		var exports []struct {
+			ID      string
+			Closing bool `json:"shutting-down"`
+		}
+		if err := d.Monitor.Execute(ctx, "query-block-exports", nil, &exports); err != nil {
 			return false, err
 		}
-		gone := true
-		for _, name := range exports {
-			if !is(name) {
+		gone, reading := true, false
+		for _, e := range exports {
+			gone = gone && !is(e.ID)
+			reading = reading || isView(e.ID) && (e.Closing || is(e.ID))
+		}
+		for _, e := range exports {
+			if !is(e.ID) || e.Closing || reading && !isView(e.ID) {
 				continue
 			}
-			gone = false
-			if begun[name] {
-				continue
-			}
-			begun[name] = true
-			err := d.Monitor.Execute(ctx, "block-export-del", map[string]string{"id": name, "mode": "hard"}, nil)
-			var refused *qmp.Error // if an earlier call has begun to close it
+			err := d.Monitor.Execute(ctx, "block-export-del", map[string]string{"id": e.ID, "mode": "hard"}, nil)
+			var refused *qmp.Error // if the owner of the machine has just removed it
 			if err != nil && !errors.As(err, &refused) {
 				return false, err
 			}
 		}
 		return gone, nil
 	})
+}
+
+func isView(name string) bool {
+	_, part, _ := parse(name)
+	return part == view
 }
