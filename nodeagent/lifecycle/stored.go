@@ -21,8 +21,8 @@ import (
 	"fermata/vmm/qmp"
 )
 
-// lazyFrom is the amount of data from which a file is lazy by default. Less is copied in under a
-// second, which is not worth the guest's dependence on the repository.
+// lazyFrom is the amount of data from which a base image is lazy by default. Less is copied in under
+// a second, which is not worth the guest's dependence on the repository.
 const lazyFrom = 64 << 20
 
 // loading returns when the disks of a request are copied. It refuses lazy disks that are not possible.
@@ -43,9 +43,15 @@ func (k *Keeper) loading(req *api.CreateGuestsRequest) (api.DiskLoading, error) 
 	}
 }
 
-// isLazy reports whether a file with so many bytes of data is copied while the guest runs.
+// isLazy reports whether an overlay with so many bytes of data is copied while the guest runs. By
+// default it is not, so that a restart finds damage while it can still choose an older checkpoint.
 func (b *builder) isLazy(bytes int64) bool {
-	return b.loading == api.DiskLoading_DISK_LOADING_LAZY && bytes > 0 || b.loading == api.DiskLoading_DISK_LOADING_AUTO && bytes >= lazyFrom
+	return b.loading == api.DiskLoading_DISK_LOADING_LAZY && bytes > 0
+}
+
+// isLazyBase is like isLazy for a base image, which older checkpoints share.
+func (b *builder) isLazyBase(bytes int64) bool {
+	return b.isLazy(bytes) || b.loading == api.DiskLoading_DISK_LOADING_AUTO && bytes >= lazyFrom
 }
 
 // storedBases returns the base images in the repository that the guests of req use, each once.
@@ -102,7 +108,7 @@ func (b *builder) openStored(ctx context.Context, spec *api.DiskSpec) (*qemu.Ima
 	}
 	link := filepath.Join(b.guest.Dir, hostfile.BaseLink(spec.Name))
 	complete, err := b.keeper.Bases.Provide(ctx, basecache.Request{
-		Image: ref, Reader: b.reader, Link: link, Lazy: b.isLazy, Progress: b.progress(spec.ImageContent),
+		Image: ref, Reader: b.reader, Link: link, Lazy: b.isLazyBase, Progress: b.progress(spec.ImageContent),
 	})
 	base := &qemu.Image{Path: link, Format: qemu.Raw}
 	if err == nil && !complete {

@@ -8,8 +8,8 @@ import (
 )
 
 // loadingHelp explains loadingFlags in the help of a command.
-const loadingHelp = `Large disks are lazy by default: a guest runs while its node still copies them
-from the repository. "fermata cluster show" reports how much is missing.`
+const loadingHelp = `Large base images are lazy by default: a guest runs while its node still copies
+them from the repository. "fermata cluster show" reports how much is missing.`
 
 // loadingFlags are the flags that say when nodes copy disks from the repository.
 type loadingFlags struct{ lazy, eager bool }
