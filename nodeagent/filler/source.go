@@ -138,24 +138,37 @@ func (f *file) read(ctx context.Context, image *repository.Opened, p []byte, off
 // Concurrency: safe for use by several goroutines.
 type library struct {
 	settings atomic.Pointer[Settings] // the newest that name a repository
-	places   sync.Map                 // Job.Bases of all jobs
 	files    basefile.Local
+
+	mu     sync.Mutex
+	places map[string][]string // paths in Job.Bases of all jobs, newest first, by digest; guarded by mu
 }
 
 func (l *library) allow(bases map[string]string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.places == nil {
+		l.places = map[string][]string{}
+	}
 	for sum, path := range bases {
-		l.places.Store(sum, path)
+		older := slices.DeleteFunc(slices.Clone(l.places[sum]), func(p string) bool { return p == path })
+		l.places[sum] = slices.Insert(older, 0, path)
 	}
 }
 
-// Open implements basefile.Finder. It never follows a path that the repository names.
-func (l *library) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
-	path, ok := l.places.Load(hex.EncodeToString(f.SHA256[:]))
-	if !ok {
-		return nil, errors.New("the agent has not found it")
+// Open implements basefile.Finder. It never follows a path that the repository names. It tries each
+// copy of the file, because that of a cluster that has stopped may be gone.
+func (l *library) Open(ctx context.Context, f basefile.File) (r *basefile.Reader, err error) {
+	l.mu.Lock()
+	paths := l.places[hex.EncodeToString(f.SHA256[:])]
+	l.mu.Unlock()
+	err = errors.New("the agent has not found it")
+	for _, f.Path = range paths {
+		if r, err = l.files.Open(ctx, f); err == nil {
+			break
+		}
 	}
-	f.Path = path.(string)
-	return l.files.Open(ctx, f)
+	return r, err
 }
 
 // Find implements basefile.Finder. The agent has searched already.
