@@ -10,7 +10,7 @@ import (
 	"fermata/protocol/wait"
 )
 
-// Pace is the agent's wish for the speed of the background. It lasts for paceLasts.
+// Pace is the agent's wish for the speed of the background.
 type Pace string
 
 const (
@@ -21,8 +21,11 @@ const (
 
 const (
 	// paceLasts is how long the background gives way after a guest has waited for data, and how long
-	// a Pace is valid. A guest that boots reads in bursts.
+	// Hurry is valid.
 	paceLasts = 3 * time.Second
+	// yieldLasts is how long Yield is valid. A new guest needs the processors and the repository for its
+	// boot, although it may read nothing for seconds.
+	yieldLasts = 30 * time.Second
 	// While it gives way, the background rests restFactor times as long as its last piece took, but at
 	// most longestRest. So it takes a twentieth of the bandwidth, and still ends.
 	restFactor  = 19
@@ -38,9 +41,9 @@ type pacer struct {
 	turn         *semaphore.Weighted // weight 1
 	begun, ended time.Time           // of the last piece; guarded by turn
 
-	mu              sync.Mutex
-	bytesPerSecond  int64     // guarded by mu
-	demand, hurried time.Time // when there last was a reason to give way, and to hurry; guarded by mu
+	mu                       sync.Mutex
+	bytesPerSecond           int64     // guarded by mu
+	demand, yielded, hurried time.Time // of the last demand, Yield and Hurry; guarded by mu
 }
 
 func newPacer() *pacer {
@@ -54,7 +57,7 @@ func (p *pacer) configure(s Settings) {
 	p.bytesPerSecond, p.hurried = s.BytesPerSecond, time.Time{}
 	switch s.Pace {
 	case Yield:
-		p.demand = time.Now()
+		p.yielded = time.Now()
 	case Hurry:
 		p.hurried = time.Now()
 	}
@@ -95,7 +98,7 @@ func (p *pacer) rest(now time.Time, bytes int64) (rest time.Duration) {
 	if p.bytesPerSecond > 0 {
 		rest = time.Duration(bytes)*time.Second/time.Duration(p.bytesPerSecond) - now.Sub(p.begun)
 	}
-	if now.Sub(p.demand) < paceLasts {
+	if now.Sub(p.demand) < paceLasts || now.Sub(p.yielded) < yieldLasts {
 		rest = max(rest, min(restFactor*p.ended.Sub(p.begun), longestRest)-now.Sub(p.ended))
 	}
 	return max(rest, 0)
