@@ -38,6 +38,7 @@ func (b *rig) watched() {
 	}
 	for _, g := range b.cluster.Guests() {
 		g.Spec.Disks = []*api.DiskSpec{{Name: "root", Path: base, Format: "raw", ReadOnly: true}}
+		g.Bases.Load(nil) // an earlier round has identified the base image of the former disk
 	}
 	go func() {
 		defer close(ended)
