@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -24,6 +26,10 @@ import (
 const (
 	maxSearchEntries = 20_000 // names in directories; each costs a request to a metadata server
 	maxSearchReads   = 8      // files of the right size that are read to learn their digests
+
+	// nearBudget bounds the search near a file's old path. Even listing a directory hangs if an
+	// unrelated file system that hangs is mounted in it.
+	nearBudget = 3 * time.Second
 )
 
 // OpenDisk opens the base images of a disk. If the guest's image lists them, it accepts only files
@@ -140,7 +146,11 @@ func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string
 		return paths[i], nil
 	}
 	near := []string{filepath.Dir(f.Path), filepath.Dir(hint), filepath.Dir(filepath.Dir(hint))}
-	paths = m.files.search(ctx, append(near, m.files.rules.Allowed...), filepath.Base(f.Path), f.Size)
+	paths = m.files.search(ctx, nearBudget, near, f)
+	if i := slices.IndexFunc(paths, matches); i >= 0 {
+		return paths[i], nil
+	}
+	paths = m.files.search(ctx, 2*m.files.limit, slices.Clone(m.files.rules.Allowed), f) // a mount that hangs uses half
 	if i := slices.IndexFunc(paths, matches); i >= 0 {
 		return paths[i], nil
 	}
@@ -150,12 +160,12 @@ func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string
 	return "", errors.New("this node has found no file with that content; copy it to that path, or into a directory of allowed_paths")
 }
 
-// search returns the files of a size below dirs, those with the given name first. It goes breadth
+// search returns the files below dirs that may be want, those with its name first. It goes breadth
 // first, and skips the root directory and directories that it cannot list.
-func (f *Files) search(ctx context.Context, dirs []string, name string, size int64) []string {
+func (f *Files) search(ctx context.Context, budget time.Duration, dirs []string, want basefile.File) []string {
 	var named, others []string
 	seen := map[string]bool{"/": true}
-	ctx, cancel := context.WithTimeout(ctx, 2*f.limit) // a mount that hangs uses half of it
+	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
 	for left := maxSearchEntries; len(dirs) > 0 && left > 0; dirs = dirs[1:] {
 		dir, limit := filepath.Clean(dirs[0]), min(left, maxSearchEntries/4)
@@ -169,9 +179,9 @@ func (f *Files) search(ctx context.Context, dirs []string, name string, size int
 			switch path := filepath.Join(dir, e.Name()); {
 			case e.IsDir():
 				dirs = append(dirs, path)
-			case e.Name() == name: // it may be a symbolic link, or a block device
+			case e.Name() == filepath.Base(want.Path): // it may be a symbolic link, or a block device
 				named = append(named, path)
-			case e.Mode().IsRegular() && e.Size() == size:
+			case e.Mode().IsRegular() && e.Size() == want.Size:
 				others = append(others, path)
 			}
 		}
@@ -179,7 +189,8 @@ func (f *Files) search(ctx context.Context, dirs []string, name string, size int
 	return append(named, others...)
 }
 
-// list returns up to limit entries of an allowed directory.
+// list returns up to limit entries of an allowed directory. It leaves out mount points, because
+// an unrelated file system may hang.
 func (r Rules) list(dir string, limit int) ([]os.FileInfo, error) {
 	place, err := r.find(dir)
 	if err != nil {
@@ -192,11 +203,16 @@ func (r Rules) list(dir string, limit int) ([]os.FileInfo, error) {
 	}
 	opened := os.NewFile(uintptr(fd), dir)
 	defer opened.Close()
+	self, err := opened.Stat()
+	if err != nil {
+		return nil, err
+	}
 	entries, err := opened.Readdir(limit)
 	if errors.Is(err, io.EOF) {
 		return nil, nil
 	}
-	return entries, err
+	device := func(e os.FileInfo) uint64 { return e.Sys().(*syscall.Stat_t).Dev }
+	return slices.DeleteFunc(entries, func(e os.FileInfo) bool { return e.IsDir() && device(e) != device(self) }), err
 }
 
 // Shares reports whether this node sees a file that another node has described, judging by path,

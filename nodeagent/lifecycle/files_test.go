@@ -70,7 +70,7 @@ func TestHostFiles_HangHoldsNobody(t *testing.T) {
 			}
 		}
 		if want == fault.Aborted { // with the short limit, a busy machine might fail this
-			if err := check(hang, healthy); fault.ClassOf(err) != fault.Mismatch {
+			if err := check(hang, healthy); hang.Err() != nil || fault.ClassOf(err) != fault.Mismatch {
 				t.Errorf("a base image elsewhere: %v, want it read and found to differ", err)
 			}
 		}
