@@ -58,7 +58,7 @@ func (m *fakeMachine) PID() int                                             { re
 func (m *fakeMachine) ConsolePath() string                                  { return filepath.Join(m.dir, "console.log") }
 func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { return nil, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
-func (m *fakeMachine) Disks() *disk.Disks                                   { return nil }
+func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }
 func (m *fakeMachine) ReadySave(context.Context) error                      { return nil }
 
 func (m *fakeMachine) Lend(context.Context, *os.File) (int, func() error, error) {

@@ -11,6 +11,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/protocol/api"
 	"fermata/vmm"
+	"fermata/vmm/qemu"
 	"fermata/vmm/vmmtest"
 )
 
@@ -72,6 +73,8 @@ func (l located) Locate(ctx context.Context, addresses extent.Set) ([]vmm.Part, 
 	return l.fake.Locate(ctx, addresses)
 }
 
+func (located) State() qemu.State { return qemu.State{} }
+
 // TestNoteLacked checks what the coordinator learns about memory blocks that a checkpoint lacks.
 func TestNoteLacked(t *testing.T) {
 	k := keeperOf(t)
@@ -93,7 +96,7 @@ func TestNoteLacked(t *testing.T) {
 		"no UTF-8":  {vmm.Loaded{Replaced: []string{"pc.bios by /\xff"}}, `pc.bios by /\xff`, "", ""},
 		"very many": {vmm.Loaded{Missing: many}, "", "block0, block1, ", " more"},
 	} {
-		b := &builder{keeper: k, cluster: c, guest: &guest.Guest{Spec: &api.GuestSpec{Name: "g1"}}}
+		b := &builder{keeper: k, cluster: c, guest: &guest.Guest{Spec: &api.GuestSpec{Name: "g1"}, Machine: located{}}}
 		b.noteLacked(tc.loaded)
 		got := createdUpdate(b.guest)
 		if got.GetFirmwareReplaced() != tc.replaced || !strings.HasPrefix(got.GetMemoryMissing(), tc.missing) ||

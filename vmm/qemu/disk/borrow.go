@@ -24,6 +24,9 @@ import (
 // Borrow finds the disks of an adopted machine, and returns those that the guest writes to. The other
 // methods work on these until Return.
 func (d *Disks) Borrow(ctx context.Context) (disks []blockdev.Disk, err error) {
+	if d.none() {
+		return nil, nil
+	}
 	err = d.exclusively(ctx, func() error {
 		if err := d.giveBack(ctx); err != nil { // in case an earlier attempt has failed
 			return err
@@ -52,6 +55,9 @@ func (d *Disks) Return(ctx context.Context) error {
 
 // Release removes everything that we have added to the disks of an adopted machine. It is idempotent.
 func (d *Disks) Release(ctx context.Context) error {
+	if d.none() {
+		return nil
+	}
 	return unlessGone(d.exclusively(ctx, func() error {
 		clear(d.records)
 		return errors.Join(d.giveBack(ctx), d.tidy(ctx))

@@ -13,10 +13,10 @@ import (
 )
 
 // change waits until no other call adds or removes exports, nodes and bitmaps. The caller releases
-// changing.
+// changing. Errors wrap vmm.ErrDisk, because a change takes long only if it waits for a disk.
 func (d *Disks) change(ctx context.Context) error {
 	if err := d.changing.Acquire(ctx, 1); err != nil {
-		return fmt.Errorf("another change of the machine's disks is still in progress: %w", context.Cause(ctx))
+		return fmt.Errorf("%w: another change of the machine's disks is still in progress: %w", vmm.ErrDisk, context.Cause(ctx))
 	}
 	return nil
 }

@@ -180,7 +180,7 @@ func (d *Disks) flushScratches(ctx context.Context) error {
 		return nil
 	}
 	if err := d.change(ctx); err != nil {
-		return fmt.Errorf("%w: %w", vmm.ErrDisk, err) // a change takes long only if it waits for a disk
+		return err
 	}
 	defer d.changing.Release(1)
 	blocks, err := d.undisturbed(ctx)
