@@ -39,7 +39,6 @@ func wantFile(t *testing.T, path, want string) {
 // TestWriteWhole_AfterAKill: an export that is killed leaves a .part file behind. The next
 // export reuses that file, even if it is longer than the new content.
 func TestWriteWhole_AfterAKill(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "export")
 	if os.Getenv("FERMATA_TEST_WRITE") != "" {
 		err := writeWhole(os.Getenv("FERMATA_TEST_WRITE"), func(w io.Writer) error {
 			if _, err := io.WriteString(w, strings.Repeat("of the dead ", 1000)); err != nil {
@@ -51,6 +50,7 @@ func TestWriteWhole_AfterAKill(t *testing.T) {
 		})
 		t.Fatal(err)
 	}
+	path := filepath.Join(t.TempDir(), "export")
 	killed := exec.Command(os.Args[0], "-test.run", "^TestWriteWhole_AfterAKill$")
 	killed.Env = append(os.Environ(), "FERMATA_TEST_WRITE="+path)
 	out, err := killed.StdoutPipe()
