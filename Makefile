@@ -38,10 +38,15 @@ TWICE := ./imageio/repository ./nodeagent/capture ./imageio/index ./imageio/pack
 	./protocol/failpoint ./protocol/mustrun
 SEQUENTIAL := CrashAnywhere|FlippedByte|^TestPrune_Beside|BytesAnObject
 
-# Every package is in one of these two lists. Two packages are tested at a time, because most tests
+# The guests of these packages send at a fixed rate. On a slow machine, they have no time for anything
+# else unless they get all processors.
+ALONE := ./experiments/demo ./experiments/loss
+
+# Every other package is in one of these lists. Two packages are tested at a time, because most tests
 # with guests leave a processor idle. The slowest come first, so that none runs alone at the end.
 RACED = $(filter-out $(shell $(GO) list $(TWICE)),$(shell $(GO) list $(CONCURRENT)))
-PLAIN = $(filter-out $(RACED),$(shell $(GO) list ./experiments/trials ./experiments/... ./imageio/... ./...))
+PLAIN = $(filter-out $(RACED) $(shell $(GO) list $(ALONE)), \
+	$(shell $(GO) list ./experiments/trials ./experiments/... ./imageio/... ./...))
 
 # By default, the race detector sleeps for a second when a process exits, and maps new shadow memory
 # for each large allocation.
@@ -78,6 +83,7 @@ test: setup build ## set up the machine, then run every test; none may be skippe
 	$(TEST) -race -tags failpoints -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
 	$(TEST) $(PLAIN) || status=1; \
 	wait $$vet || { echo "FAIL: make vet"; status=1; }; \
+	$(TEST) -p 1 $(ALONE) || status=1; \
 	exit $$status
 	$(say-kvm)
 

@@ -17,7 +17,7 @@ const (
 	clusterName = "demo"
 	nodeCount   = 2
 
-	bootBudget = 3 * time.Minute  // limit until all guests have booted, on a busy machine
+	bootBudget = 10 * time.Minute // limit until all guests have booted, on a busy machine
 	workBudget = 10 * time.Minute // limit until the MPI program and the canary end
 )
 

@@ -57,7 +57,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 		leastRate := 0
 		if *quick {
 			leastRate = 1 // -quick has no arms that could find the rate
-			o.n, o.arms, o.alone = 4, []arm{restarts, holes}, 3*time.Second
+			o.n, o.arms, o.alone = 4, []arm{restarts, holes}, 8*time.Second
 		}
 		var errs []error
 		for _, f := range []struct {
