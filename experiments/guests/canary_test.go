@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -111,30 +112,32 @@ const (
 	injuries
 )
 
-// badWire is a hub between seats. It applies an injury to every tenth data datagram, and drops every
+// badWire is a bad network. It applies an injury to every tenth data datagram, and drops every
 // fiftieth segment of TCP streams.
 type badWire struct {
 	mu       sync.Mutex
-	seats    []*seat            // immutable
 	data     int                // number of data datagrams so far; guarded by mu
 	segments int                // number of TCP segments so far; guarded by mu
 	held     map[[3]byte][]byte // datagrams held back, by wire and pair of guests; guarded by mu
 	done     [injuries]int      // number of injuries of each kind; guarded by mu
 }
 
-// run forwards the frames that seat from sends until its device is closed.
-func (w *badWire) run(from int) error {
+// network returns the frames to deliver in place of one that was sent. It is called concurrently.
+type network func(frame []byte) [][]byte
+
+// forward passes the frames that seat from sends through a network, until its device is closed.
+func forward(seats []*seat, from int, carry network) error {
 	frame := make([]byte, 2048)
 	for {
-		n, err := w.seats[from].tap.Read(frame)
+		n, err := seats[from].tap.Read(frame)
 		if errors.Is(err, os.ErrClosed) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		for _, f := range w.injure(bytes.Clone(frame[:n])) {
-			for to, s := range w.seats {
+		for _, f := range carry(bytes.Clone(frame[:n])) {
+			for to, s := range seats {
 				if to == from || (f[0]&1 == 0 && int(f[5]) != to+1) {
 					continue
 				}
@@ -208,32 +211,30 @@ func (w *badWire) injure(f []byte) [][]byte {
 	return [][]byte{f}
 }
 
-// TestCanary_CountsEveryInjury proves that the canary counts exactly: it must report as many faults as
-// the wire has caused.
-func TestCanary_CountsEveryInjury(t *testing.T) {
+// runCanaries lets count canaries send to each other over a network, and returns their final counts.
+func runCanaries(t *testing.T, count int, carry network) Summary {
+	t.Helper()
 	mustrun.Need(t, mustrun.NetNS, mustrun.GuestImage)
-	dir := mustrun.GuestDir(t)
-	const count = 3
-	w := &badWire{held: map[[3]byte][]byte{}}
+	var seats []*seat
 	for i := range count {
-		w.seats = append(w.seats, seatCanary(t, filepath.Join(dir, "canary"), i+1, count))
+		seats = append(seats, seatCanary(t, filepath.Join(mustrun.GuestDir(t), "canary"), i+1, count))
 	}
 	var hub sync.WaitGroup
-	for i := range w.seats {
+	for i := range seats {
 		hub.Go(func() {
-			if err := w.run(i); err != nil {
+			if err := forward(seats, i, carry); err != nil {
 				t.Errorf("wire of guest %d: %v", i+1, err)
 			}
 		})
 	}
 	consoles := map[string]io.Reader{}
-	for i, s := range w.seats {
+	for i, s := range seats {
 		if err := s.wait(); err != nil {
 			t.Errorf("canary of guest %d: %v", i+1, err)
 		}
 		consoles[Name(i+1)] = &s.report
 	}
-	for _, s := range w.seats {
+	for _, s := range seats {
 		s.tap.Close()
 	}
 	hub.Wait()
@@ -245,6 +246,30 @@ func TestCanary_CountsEveryInjury(t *testing.T) {
 	if !got.CanaryComplete {
 		t.Fatalf("not complete: %+v", got)
 	}
+	return got
+}
+
+// TestCanary_WaitsForAStalledStream drops all TCP segments until long after the canaries have stopped
+// sending. TCP delivers the blocks in the end, so none is lost.
+func TestCanary_WaitsForAStalledStream(t *testing.T) {
+	const stall = 2500 * time.Millisecond // much longer than the canaries send, plus their grace period
+	firstSegment := sync.OnceValue(time.Now)
+	got := runCanaries(t, 2, func(f []byte) [][]byte {
+		if isSegment(f) && time.Since(firstSegment()) < stall {
+			return nil
+		}
+		return [][]byte{f}
+	})
+	if stream := got.Pairs[Pair{From: Name(1), To: Name(2), Wire: "tcp"}]; !got.Totals.Clean() || stream.Received == 0 {
+		t.Errorf("%+v: want every datagram received", got.Pairs)
+	}
+}
+
+// TestCanary_CountsEveryInjury proves that the canary counts exactly: it must report as many faults as
+// the wire has caused.
+func TestCanary_CountsEveryInjury(t *testing.T) {
+	w := &badWire{held: map[[3]byte][]byte{}}
+	got := runCanaries(t, 3, w.injure)
 	// Datagrams that are still held back at the end were never delivered.
 	w.done[drop] += len(w.held)
 	want := Totals{

@@ -39,6 +39,11 @@
  * No network holds a frame that long while guests run. */
 #define GRACE 5.0
 
+/* STREAM_GRACE takes the place of GRACE for a TCP connection that is still open. Its missing
+ * blocks are in the sender's kernel, which may wait 120 seconds before it retransmits them
+ * (TCP_RTO_MAX in Linux's include/net/tcp.h). */
+#define STREAM_GRACE 130.0
+
 #define REPEAT 10.0
 #define LINGER 3.0
 
@@ -268,7 +273,8 @@ static bool settled(double now)
 			if (!s->counted || !peers[i].count_acked[wire])
 				return false;
 			double quiet_since = s->last_arrival > s->counted_at ? s->last_arrival : s->counted_at;
-			if (s->received < s->sent && now - quiet_since < opt.grace)
+			double grace = wire == WIRE_TCP && stream_is_up(i) ? STREAM_GRACE : opt.grace;
+			if (s->received < s->sent && now - quiet_since < grace)
 				return false;
 		}
 	}

@@ -131,6 +131,9 @@ void stream_open(const char *device, size_t block);
  * there is a connection with peer i. */
 bool stream_greet(int me, int i, const struct sockaddr_in *to);
 
+/* stream_is_up reports whether there is a connection with peer i. */
+bool stream_is_up(int i);
+
 /* stream_room sends as much pending data to peer i as possible, and reports whether the kernel
  * has accepted all of it. */
 bool stream_room(int i);

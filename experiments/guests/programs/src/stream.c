@@ -116,6 +116,11 @@ bool stream_greet(int me, int i, const struct sockaddr_in *to)
 	take_callers();
 	if (i < me && streams[i].state != STATE_UP)
 		call(i, to);
+	return stream_is_up(i);
+}
+
+bool stream_is_up(int i)
+{
 	return streams[i].state == STATE_UP;
 }
 
