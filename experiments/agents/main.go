@@ -151,6 +151,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.builds, err = filepath.Abs(o.builds); err != nil {
 		return err
 	}
+	if err := os.MkdirAll(o.builds, 0o700); err != nil {
+		return fmt.Errorf("make directory for binaries: %w", err)
+	}
 	note := result.Notes(stderr)
 	cells := slices.Concat(spread(kill, o.kills, o.phases), spread(upgrade, o.upgrades, o.phases), spread(replace, o.replacements, o.phases))
 	if doc.Rows, err = measure(ctx, o, cells, note, stderr); err != nil {
@@ -203,6 +206,9 @@ func measure(ctx context.Context, o options, cells []cell, note func(string, ...
 	for pair, f := range s.Pairs {
 		if pair.From == guests.Name(outsider) {
 			continue // a rollback undoes what guests have received from outside
+		}
+		if f.Lost != 0 || f.Doubled != 0 || f.Reordered != 0 {
+			note("%s to %s over %s: %d sent, %d lost, %d duplicated, %d reordered", pair.From, pair.To, pair.Wire, f.Sent, f.Lost, f.Doubled, f.Reordered)
 		}
 		total.Sent += int64(f.Sent)
 		total.Received += int64(f.Received)
