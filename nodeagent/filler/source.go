@@ -141,7 +141,7 @@ type library struct {
 	files    basefile.Local
 
 	mu     sync.Mutex
-	places map[string][]string // paths in Job.Bases of all jobs, newest first, by digest; guarded by mu
+	places map[string][]string // paths in Job.Bases of all jobs, by digest, in the order of trying; guarded by mu
 }
 
 func (l *library) allow(bases map[string]string) {
@@ -171,8 +171,17 @@ func (l *library) Open(ctx context.Context, f basefile.File) (r *basefile.Reader
 	return r, err
 }
 
-// Find implements basefile.Finder. The agent has searched already.
-func (l *library) Find(context.Context, basefile.File) error { return nil }
+// Find implements basefile.Finder. The agent has searched already, so Find only makes Open prefer the
+// next copy. The present one may belong to a cluster that has stopped, and may have changed since.
+func (l *library) Find(_ context.Context, f basefile.File) error {
+	sum := hex.EncodeToString(f.SHA256[:])
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if paths := l.places[sum]; len(paths) > 1 {
+		l.places[sum] = slices.Concat(paths[1:], paths[:1])
+	}
+	return nil
+}
 
 func (l *library) configure(s Settings) {
 	if s.Repository != "" {
