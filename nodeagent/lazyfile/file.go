@@ -57,8 +57,8 @@ type Source interface {
 }
 
 // File is a file whose content may not be there yet. If a block cannot be fetched or stored, a
-// request for it waits until that is possible, or until its context ends. Only one File may be open
-// for a path.
+// request for it waits until that is possible, or until its context ends. All requests to a Broken
+// file wait, because an error would reach the guest. Only one File may be open for a path.
 //
 // Concurrency: safe for use by several goroutines.
 type File struct {
@@ -213,9 +213,6 @@ func (f *File) await(ctx context.Context, e extent.Extent) error {
 	limit := max(to, from+aheadBlocks)
 	return wait.Backoff(ctx, firstRetry, longestRetry, func() (bool, error) {
 		err := f.try(ctx, from, to, limit, true)
-		if errors.Is(err, ErrBroken) {
-			return false, err
-		}
 		limit = to // damage in the blocks behind must not hold up this request
 		return err == nil, nil
 	})
@@ -392,14 +389,10 @@ func (f *File) Discard(_ context.Context, e extent.Extent) error {
 }
 
 // Flush makes the writes to a Complete file durable. Before that it does nothing, because the file
-// would be useless after a crash of the host anyway.
-func (f *File) Flush(context.Context) error {
-	switch f.Status().State {
-	case Complete:
-		return f.data.Sync()
-	case Broken:
-		return ErrBroken
-	default:
-		return nil
+// would be useless after a crash of the host anyway. Like all requests, it waits if the file is Broken.
+func (f *File) Flush(ctx context.Context) error {
+	if err := f.await(ctx, extent.Extent{}); err != nil || f.Status().State != Complete {
+		return err
 	}
+	return f.data.Sync()
 }

@@ -142,6 +142,24 @@ func TestFile_DamageHoldsUpOnlyItsBlock(t *testing.T) {
 	awaitComplete(t, f)
 }
 
+func TestFile_RequestsToABrokenFileWait(t *testing.T) {
+	path, o := begin(t)
+	must(t, os.WriteFile(path+recordSuffix, []byte(magic+string(Broken)), 0o600))
+	f, _ := run(t, path, o)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, read := f.ReadAt(ctx, make([]byte, 8), 0)
+	_, write := f.WriteAt(ctx, make([]byte, 8), 0)
+	for _, err := range []error{read, write, f.Flush(ctx)} {
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a request ended with %v, want it to wait", err)
+		}
+	}
+	if problem := f.Status().Problem; !errors.Is(problem, ErrBroken) {
+		t.Errorf("the status reports %v", problem)
+	}
+}
+
 func TestFile_DiscardedBlocksAreNotFetched(t *testing.T) {
 	path, o := begin(t)
 	f, _ := run(t, path, o)
