@@ -353,6 +353,10 @@ func TestLazyDisks(t *testing.T) {
 	r.check(r.RenewAgent(r.Context(), "n1", "", r.cluster, 1))
 	wait()
 
+	r.Log("the filler hangs")
+	r.signal(r.filler(), unix.SIGSTOP)
+	r.probe("vdc")()
+
 	r.Log("the agent dies alone")
 	before := r.filler()
 	r.check(r.RenewAgent(r.Context(), "n1", "", r.cluster, 1))

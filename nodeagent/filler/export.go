@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"fermata/protocol/wait"
@@ -46,13 +47,7 @@ func (s *server) begin(ctx context.Context, dir string, job Job) error {
 		}
 	}
 	// This fails if the guest was removed meanwhile. So the file is not that of a later incarnation.
-	socket := filepath.Join(dir, served.SocketName)
-	l, err := listen(socket)
-	if err == nil {
-		if err = os.Chmod(socket, 0o666); err != nil {
-			l.Close()
-		}
-	}
+	l, probes, err := listenIn(dir)
 	if err != nil {
 		e.file.leave(nil)
 		return err
@@ -67,18 +62,31 @@ func (s *server) begin(ctx context.Context, dir string, job Job) error {
 	server := &nbd.Server{Exports: []nbd.Export{offer}, Report: report}
 	ctx, cancel := context.WithCancel(ctx)
 	admit := func(conn *net.UnixConn) error { return checkPeer(ctx, conn, filepath.Dir(dir)) }
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		_ = server.Serve(ctx, guarded{l, admit, report}) // the listener fails only when it is closed
-	}()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(ctx, guarded{l, admit, report}) }) // the listener fails only when it is closed
+	serving.Go(func() { served.AnswerProbes(ctx, probes, server) })
 	e.end = func() {
 		cancel()
-		<-ended
+		serving.Wait()
 		e.file.leave(e.packs)
 	}
 	s.exports[dir] = e
 	return nil
+}
+
+// listenIn creates the sockets of a job: one for QEMU, and one for the agent's probes.
+func listenIn(dir string) (disk, probes *net.UnixListener, err error) {
+	if probes, err = listen(filepath.Join(dir, served.ProbeName)); err != nil {
+		return nil, nil, err
+	}
+	socket := filepath.Join(dir, served.SocketName)
+	if disk, err = listen(socket); err != nil {
+		return nil, nil, errors.Join(err, probes.Close())
+	}
+	if err := os.Chmod(socket, 0o666); err != nil {
+		return nil, nil, errors.Join(err, disk.Close(), probes.Close())
+	}
+	return disk, probes, nil
 }
 
 // refusalPause follows each refused connection, so that nobody can flood the log.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"maps"
 	"net"
 	"sync"
 	"time"
@@ -67,8 +68,42 @@ type Server struct {
 	// goroutines.
 	Report func(error)
 
-	mu      sync.Mutex
-	writers map[*Export]*session // the newest client of each writable export; guarded by mu
+	mu       sync.Mutex
+	writers  map[*Export]*session   // the newest client of each writable export; guarded by mu
+	requests map[chan struct{}]bool // one for each request in progress, closed at its end; guarded by mu
+}
+
+// Settle returns when all requests that are in progress now have ended. It does not wait for later
+// ones. If ctx ends first, it returns the cause.
+func (s *Server) Settle(ctx context.Context) error {
+	s.mu.Lock()
+	requests := maps.Clone(s.requests)
+	s.mu.Unlock()
+	for ended := range requests {
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// track counts a request as in progress until end is called.
+func (s *Server) track() (end func()) {
+	ended := make(chan struct{})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.requests == nil {
+		s.requests = map[chan struct{}]bool{}
+	}
+	s.requests[ended] = true
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.requests, ended)
+		close(ended)
+	}
 }
 
 // session is the server's side of one connection.

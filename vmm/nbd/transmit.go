@@ -72,7 +72,9 @@ func (c *session) transmit(ctx context.Context) error {
 				return err
 			}
 		}
+		end := c.server.track()
 		requests.Go(func() {
+			defer end()
 			defer memory.Release(cost)
 			c.serve(ctx, r)
 		})

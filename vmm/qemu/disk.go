@@ -38,6 +38,16 @@ func (d Disk) layers() []layer {
 	return out
 }
 
+// servers returns the Server of each layer that has one.
+func (d Disk) servers() (dirs []string) {
+	for _, l := range d.layers() {
+		if l.Server != "" {
+			dirs = append(dirs, l.Server)
+		}
+	}
+	return dirs
+}
+
 // firstLayerFD returns the number of the first layer's descriptor in QEMU. The layers follow
 // the cards and ports. QEMU moves each descriptor to the descriptor set of the same number.
 func (c Config) firstLayerFD() int { return c.portFD(len(c.ports())) }

@@ -62,7 +62,7 @@ func (o launched) saving(mon *monitor.Monitor) devstate.Machine {
 func (o launched) disks(mon *monitor.Monitor) disk.Config {
 	c := disk.Config{Monitor: mon, Socket: o.Config.disksPath()}
 	for i, d := range o.Config.Disks {
-		c.Disks = append(c.Disks, disk.Disk{Name: d.Name, Node: blockNode(i), ReadOnly: d.ReadOnly})
+		c.Disks = append(c.Disks, disk.Disk{Name: d.Name, Node: blockNode(i), ReadOnly: d.ReadOnly, Servers: d.servers()})
 	}
 	return c
 }

@@ -13,6 +13,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/protocol/wait/waittest"
+	"fermata/vmm"
 	"fermata/vmm/nbd"
 	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu"
@@ -66,9 +67,15 @@ func launchServed(t *testing.T, dir string) (m *qemu.Machine, file *hangingFile,
 	file = &hangingFile{servedFile: servedFile{f}}
 	server := nbd.Server{Exports: []nbd.Export{{Size: fileBytes, Reader: file, Writer: file}}}
 	go func() { ended <- server.Serve(serving, l) }()
+	probes, err := qmp.Listen(filepath.Join(dir, served.ProbeName))
+	must(t, err)
+	var answering sync.WaitGroup
+	answering.Go(func() { served.AnswerProbes(serving, probes, &server) })
 	stop = sync.OnceFunc(func() {
 		cancel()
+		answering.Wait()
 		must(t, <-ended)
+		must(t, os.Remove(filepath.Join(dir, served.ProbeName)))
 	})
 	t.Cleanup(stop)
 	c.Disks = []qemu.Disk{{Name: "data", Path: f.Name(), Format: qemu.QCOW2, Server: dir}}
@@ -78,6 +85,21 @@ func launchServed(t *testing.T, dir string) (m *qemu.Machine, file *hangingFile,
 // TestSnapshotDisk_OurReadHangs gives up a snapshot while a read of it waits for the disk. The guest
 // needs nothing from the disk, so QEMU must keep running.
 func TestSnapshotDisk_OurReadHangs(t *testing.T) {
+	closeWhileHanging(t, func(_ *qemu.Machine, s vmm.DiskSnapshot) {
+		go s.ReadAt(make([]byte, 4096), 0) // Close ends it
+	})
+}
+
+// TestSnapshotDisk_CopyHangs is the same for the read that saves old content before a write. It is in
+// no queue of the guest once the write has stopped waiting for it.
+func TestSnapshotDisk_CopyHangs(t *testing.T) {
+	closeWhileHanging(t, func(m *qemu.Machine, _ vmm.DiskSnapshot) {
+		must(t, diskIO(t.Context(), m, "data", "aio_write 0 64k"))
+	})
+}
+
+// closeWhileHanging closes a snapshot while a read that begin has caused hangs. QEMU must still answer.
+func closeWhileHanging(t *testing.T, begin func(*qemu.Machine, vmm.DiskSnapshot)) {
 	m, file, _ := launchServed(t, t.TempDir())
 	ctx := t.Context()
 	must(t, diskIO(ctx, m, "data", "write 0 1M"))
@@ -93,7 +115,7 @@ func TestSnapshotDisk_OurReadHangs(t *testing.T) {
 	file.gate.Lock()
 	answer := sync.OnceFunc(file.gate.Unlock)
 	defer answer()
-	go s.ReadAt(make([]byte, 4096), 0) // Close ends it
+	begin(m, s)
 	waittest.Until(t, budget, "the read to hang", file.waiting.Load)
 	for _, end := range []func(context.Context) error{s.Close, m.EndFlushes} {
 		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)

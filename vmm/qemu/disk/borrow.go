@@ -122,9 +122,6 @@ func (d *Disks) stopServer(ctx context.Context) error {
 	if err != nil || !qmp.Bound(d.Socket) && !slices.ContainsFunc(exports, ours) {
 		return err
 	}
-	if err := d.awaitAnswers(ctx); err != nil { // QEMU drains a disk when it removes an export
-		return err
-	}
 	if err := d.unexport(ctx, ours); err != nil { // nbd-server-stop would wait for them in QEMU's main loop
 		return err
 	}

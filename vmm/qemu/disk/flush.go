@@ -35,6 +35,7 @@ type Disk struct {
 	Name     string
 	Node     string // node name in QEMU's block layer
 	ReadOnly bool
+	Servers  []string // directories of the servers through which QEMU may reach its images (package served)
 }
 
 // Config describes the disks of a machine.

@@ -11,6 +11,7 @@ import (
 
 	"fermata/protocol/wait"
 	"fermata/vmm"
+	"fermata/vmm/qemu/served"
 	"fermata/vmm/qmp"
 )
 
@@ -40,12 +41,24 @@ func (q queue) device() string {
 // begins with queues for control and events (section 5.6.2 of the virtio specification).
 var firstQueue = map[string]int{"virtio-blk": 0, "virtio-scsi": 2}
 
-// awaitAnswers waits until every queue of a virtio disk has completed a request, or has
-// none in flight. Otherwise QEMU's main loop would block on them when it stops the guest.
+// awaitAnswers waits until no request to a disk seems to hang. Call it before each command that
+// drains a disk: QEMU's main loop would block on such a request, and the guest with it.
+func (d *Disks) awaitAnswers(ctx context.Context) error {
+	for _, disk := range d.Disks {
+		for _, dir := range disk.Servers {
+			if err := served.Await(ctx, dir); err != nil {
+				return fmt.Errorf("%w: a request to lazy disk %s is still waiting for its data: %w", vmm.ErrDisk, disk.Name, err)
+			}
+		}
+	}
+	return d.awaitQueues(ctx)
+}
+
+// awaitQueues waits until every queue of a virtio disk has completed a request, or has none in flight.
 //
 // It does not notice a single request that hangs while the disk completes others. It does
 // not check disks of other types, and no disks at all in QEMU versions before 7.2.
-func (d *Disks) awaitAnswers(ctx context.Context) error {
+func (d *Disks) awaitQueues(ctx context.Context) error {
 	busy, err := d.busyQueues(ctx)
 	if err != nil || len(busy) == 0 {
 		return err

@@ -73,8 +73,5 @@ func (d *Disks) Unexport(ctx context.Context) error {
 	if exports, err := d.exports(ctx); err != nil || !slices.ContainsFunc(exports, ours) {
 		return err
 	}
-	if err := d.awaitAnswers(ctx); err != nil { // QEMU drains a disk when it removes an export
-		return err
-	}
 	return d.unexport(ctx, ours)
 }

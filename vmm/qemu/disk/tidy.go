@@ -237,7 +237,7 @@ func (d *Disks) exportNode(ctx context.Context, name string) error {
 //
 // QEMU closes an export when its requests have ended, and then waits in its main loop for all other
 // requests to the disk. A read of ours through a view may hang, and would then stop the guest. So the
-// views go first, and the others stay while QEMU is closing any view.
+// views go first. The others stay while QEMU is closing any view, or while another request hangs.
 func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
 	return wait.Until(ctx, exportPoll, func() (bool, error) {
 		var exports []struct {
@@ -255,6 +255,11 @@ func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
 		for _, e := range exports {
 			if !is(e.ID) || e.Closing || reading && !isView(e.ID) {
 				continue
+			}
+			if !isView(e.ID) {
+				if err := d.awaitAnswers(ctx); err != nil {
+					return false, err
+				}
 			}
 			err := d.Monitor.Execute(ctx, "block-export-del", map[string]string{"id": e.ID, "mode": "hard"}, nil)
 			var refused *qmp.Error // if the owner of the machine has just removed it
