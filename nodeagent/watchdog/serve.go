@@ -16,14 +16,9 @@ import (
 
 // copyOf returns a copy of a descriptor of the agent.
 func copyOf(agent, fd int) (*os.File, error) {
-	pidfd, err := unix.PidfdOpen(agent, 0)
+	own, err := descriptor.Take(agent, fd)
 	if err != nil {
-		return nil, os.NewSyscallError("pidfd_open", err)
-	}
-	defer unix.Close(pidfd)
-	own, err := unix.PidfdGetfd(pidfd, fd, 0)
-	if err != nil {
-		return nil, os.NewSyscallError("pidfd_getfd", err)
+		return nil, err
 	}
 	return os.NewFile(uintptr(own), "monitor connection of the agent"), nil
 }

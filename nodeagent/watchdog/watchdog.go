@@ -29,6 +29,7 @@ import (
 	"syscall"
 	"time"
 
+	"fermata/vmm/descriptor"
 	"fermata/vmm/uffd"
 )
 
@@ -90,11 +91,8 @@ func (h held) request(socket string) request {
 // which would make the open file blocking, also for the connection that shares it.
 func number(f *os.File) int {
 	fd := -1
-	if f == nil {
-		return fd
-	}
-	if raw, err := f.SyscallConn(); err == nil {
-		_ = raw.Control(func(n uintptr) { fd = int(n) }) // fails once f is closed
+	if f != nil {
+		_ = descriptor.With(f, func(n int) error { fd = n; return nil }) // fails once f is closed
 	}
 	return fd
 }

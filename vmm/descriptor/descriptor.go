@@ -53,6 +53,18 @@ func CopyFile(f *os.File) (*os.File, error) {
 	return os.NewFile(uintptr(fd), f.Name()), nil
 }
 
+// Take duplicates descriptor fd of the process pid into this one (pidfd_getfd(2)). The caller must
+// close the duplicate. It is close-on-exec.
+func Take(pid, fd int) (int, error) {
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return -1, os.NewSyscallError("pidfd_open", err)
+	}
+	defer unix.Close(pidfd)
+	taken, err := unix.PidfdGetfd(pidfd, fd, 0)
+	return taken, os.NewSyscallError("pidfd_getfd", err)
+}
+
 // Readable waits until fd is readable or has hung up, but at most for limit, and reports whether it
 // is. A pidfd becomes readable when its process ends (pidfd_open(2)).
 func Readable(fd int, limit time.Duration) (bool, error) {

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/vmm/descriptor"
 	"fermata/vmm/inject"
 )
 
@@ -179,14 +180,9 @@ func (u *FD) Number() int {
 // its userfaultfd number fd. It wakes the threads that wait in the ranges. If the holder
 // recovers, its calls for these ranges return ErrRevoked.
 func Revoke(holder, fd int, ranges []Range) error {
-	process, err := unix.PidfdOpen(holder, 0)
+	file, err := descriptor.Take(holder, fd)
 	if err != nil {
-		return fmt.Errorf("revoke userfaultfd of process %d: pidfd_open: %w", holder, err)
-	}
-	defer unix.Close(process)
-	file, err := unix.PidfdGetfd(process, fd, 0)
-	if err != nil {
-		return fmt.Errorf("revoke userfaultfd of process %d: pidfd_getfd: %w", holder, err)
+		return fmt.Errorf("revoke userfaultfd of process %d: %w", holder, err)
 	}
 	defer unix.Close(file)
 	link, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", file))
