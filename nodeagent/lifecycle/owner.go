@@ -21,6 +21,8 @@ import (
 type owner interface {
 	// checkSpec refuses settings that this kind of guest cannot have.
 	checkSpec(spec *api.GuestSpec) error
+	// checkLazy returns an error if this kind of guest cannot have lazy disks.
+	checkLazy(spec *api.GuestSpec) error
 	// check returns the reasons why the guest could not be created, or nil. It changes nothing.
 	check(ctx context.Context, c *guestCheck) error
 	// start gives the builder's guest its machine.
@@ -45,6 +47,8 @@ func ownerOf(spec *api.GuestSpec) owner {
 type launched struct{}
 
 func (launched) checkSpec(*api.GuestSpec) error { return nil }
+
+func (launched) checkLazy(*api.GuestSpec) error { return nil }
 
 func (launched) check(ctx context.Context, c *guestCheck) error {
 	c.space.addGuest(c.spec)
@@ -75,6 +79,10 @@ func (adopted) checkSpec(spec *api.GuestSpec) error {
 		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
 	}
 	return nil
+}
+
+func (adopted) checkLazy(spec *api.GuestSpec) error {
+	return fault.New(fault.Invalid, "guest %s is adopted, so its owner provides its disks; leave out --lazy-disks", spec.Name)
 }
 
 func (o adopted) check(ctx context.Context, c *guestCheck) error {

@@ -27,10 +27,13 @@ const lazyFrom = 64 << 20
 
 // loading returns when the disks of a request are copied. It refuses lazy disks that are not possible.
 func (k *Keeper) loading(req *api.CreateGuestsRequest) (api.DiskLoading, error) {
+	if _, known := api.DiskLoading_name[int32(req.Disks)]; !known {
+		return 0, fault.New(fault.Invalid, "disk loading %d is unknown to this version of Fermata", req.Disks)
+	}
 	asked := req.Disks == api.DiskLoading_DISK_LOADING_LAZY
 	for _, spec := range req.Guests {
-		if asked && spec.Adopt != "" {
-			return 0, fault.New(fault.Invalid, "guest %s is adopted, so its owner provides its disks; leave out --lazy-disks", spec.Name)
+		if err := ownerOf(spec).checkLazy(spec); asked && err != nil {
+			return 0, err
 		}
 	}
 	switch {
