@@ -101,21 +101,10 @@ var ErrNoLeader = errors.New("no coordinator leads")
 // leads. It resigns first, so that the next leader need not wait for the lease to expire. A
 // lead that does not return in time does not delay the resignation.
 func (c *Candidate) Run(ctx context.Context, lead func(ctx context.Context, f store.Fence) error) error {
-	var complained time.Time
 	for {
-		t, err := c.campaign(ctx)
-		if ctx.Err() != nil {
-			return errors.Join(context.Cause(ctx), t.end(ctx))
-		}
+		t, err := c.win(ctx)
 		if err != nil {
-			if time.Since(complained) >= complainEvery {
-				c.complain(ctx, err)
-				complained = time.Now()
-			}
-			if err := wait.For(ctx, retryPause); err != nil {
-				return err
-			}
-			continue
+			return err
 		}
 		c.logger.Info("elected", "fence", t.fence.Token)
 		err = t.serve(ctx, lead, c.logger)
@@ -127,6 +116,23 @@ func (c *Candidate) Run(ctx context.Context, lead func(ctx context.Context, f st
 		}
 		c.logger.Warn("leadership lost", "fence", t.fence.Token, "error", err)
 	}
+}
+
+// win campaigns until this candidate is elected. It returns an error only when ctx ends.
+func (c *Candidate) win(ctx context.Context) (t *term, err error) {
+	var complained time.Time
+	err = wait.Until(ctx, retryPause, func() (bool, error) {
+		var failure error
+		if t, failure = c.campaign(ctx); ctx.Err() != nil {
+			return false, errors.Join(context.Cause(ctx), t.end(ctx))
+		}
+		if failure != nil && time.Since(complained) >= complainEvery {
+			c.complain(ctx, failure)
+			complained = time.Now()
+		}
+		return failure == nil, nil
+	})
+	return t, err
 }
 
 // complain logs why this candidate cannot take part in the election, and which endpoints it

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // cache keeps the values that were used last. It searches them one by one, so it suits up to a
@@ -19,20 +21,18 @@ type cache[K comparable, V any] struct {
 
 type slot[K comparable, V any] struct {
 	key   K
-	turn  chan struct{} // holds a token while somebody accesses value
-	value *V            // nil until it is loaded
+	lock  *semaphore.Weighted // weight 1; guards value
+	value *V                  // nil until it is loaded
 }
 
 // get returns the value of key, which the caller must not change. If there is none, get calls
 // load, and others who ask for that key wait. If load fails, the next of them tries again.
 func (c *cache[K, V]) get(ctx context.Context, key K, load func() (V, error)) (none V, _ error) {
 	s := c.slot(key)
-	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-ctx.Done():
-		return none, ctx.Err()
+	if err := s.lock.Acquire(ctx, 1); err != nil {
+		return none, err
 	}
+	defer s.lock.Release(1)
 	if s.value == nil {
 		value, err := load()
 		if err != nil {
@@ -49,7 +49,7 @@ func (c *cache[K, V]) slot(key K) *slot[K, V] {
 	i := slices.IndexFunc(c.slots, func(s *slot[K, V]) bool { return s.key == key })
 	if i < 0 {
 		i = min(len(c.slots), c.limit-1)
-		c.slots = append(c.slots[:i], &slot[K, V]{key: key, turn: make(chan struct{}, 1)})
+		c.slots = append(c.slots[:i], &slot[K, V]{key: key, lock: semaphore.NewWeighted(1)})
 	}
 	s := c.slots[i]
 	copy(c.slots[1:], c.slots[:i])

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"fermata/protocol/wait"
 )
 
 // Operations on a parallel file system can fail while one of its servers takes over from
@@ -73,20 +75,13 @@ type retrying struct {
 
 // again calls op until it succeeds, fails with an error that is not transient, or has been
 // repeated for as long as patience.
-func (r *retrying) again(patience time.Duration, op func() error) error {
-	begun, pause := time.Now(), firstPause
-	for {
-		err := op()
-		if err == nil || !isTransient(err) || time.Since(begun)+pause > patience {
-			return err
-		}
-		select {
-		case <-time.After(pause):
-		case <-r.ctx.Done():
-			return err
-		}
-		pause = min(2*pause, longestPause)
-	}
+func (r *retrying) again(patience time.Duration, op func() error) (err error) {
+	begun := time.Now()
+	_ = wait.Backoff(r.ctx, firstPause, longestPause, func() (done bool, _ error) { // the error of op says more than that of ctx
+		err = op()
+		return err == nil || !isTransient(err) || time.Since(begun) >= patience, nil
+	})
+	return err
 }
 
 // Create implements FS.

@@ -59,7 +59,7 @@ func (h *Host) serveTool(ctx context.Context, c *Cluster, g *Guest) {
 		}
 	})
 	log := h.Log.With("cluster", g.Cluster, "guest", g.Spec.Name)
-	for ctx.Err() == nil {
+	_ = wait.Until(ctx, toolRetry, func() (bool, error) { // ends only with ctx
 		conn, err := g.Machine.DialTool(ctx)
 		if err == nil {
 			err = converse(ctx, conn, func(req *guestport.Request) guestport.Reply {
@@ -76,8 +76,8 @@ func (h *Host) serveTool(ctx context.Context, c *Cluster, g *Guest) {
 		if ctx.Err() == nil {
 			log.Debug("connection to the guest's tool ended", "error", err)
 		}
-		_ = wait.For(ctx, toolRetry)
-	}
+		return false, nil
+	})
 }
 
 // converse answers the requests on a connection until it or ctx ends, then closes it.

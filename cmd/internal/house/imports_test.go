@@ -41,8 +41,8 @@ var forbidden = []arrow{
 	{from: "fermata/imageio/...", to: "fermata/vmm/...",
 		reason: "protocol, vmm and imageio do not know each other, so that each can be understood and replaced alone",
 		remedy: "accept an interface declared in imageio"},
-	{from: "fermata/imageio/...", to: "fermata/protocol/...",
-		reason: "protocol, vmm and imageio do not know each other; imageio has its own sentinel errors",
+	{from: "fermata/imageio/...", to: "fermata/protocol/...", except: "fermata/protocol/wait",
+		reason: "protocol, vmm and imageio do not know each other; imageio has its own sentinel errors, and shares only protocol/wait",
 		remedy: "return an error of package imageio and classify it in nodeagent or coordinator"},
 }
 
@@ -58,9 +58,22 @@ var (
 	libraries = []string{"fermata/protocol/...", "fermata/vmm/...", "fermata/imageio/..."}
 )
 
+// agentLayers are the parts of the node agent, from the top.
+var agentLayers = []string{
+	"fermata/nodeagent", "fermata/nodeagent/lifecycle", "fermata/nodeagent/member", "fermata/nodeagent/lazydisk",
+	"fermata/nodeagent/wire", "fermata/nodeagent/guest", "fermata/nodeagent/hostfile",
+}
+
 // arrows returns the imports in forbidden, and all imports from a layer to a higher one.
 func arrows() []arrow {
 	rules := slices.Clone(forbidden)
+	for i, part := range agentLayers {
+		for _, above := range agentLayers[:i] {
+			rules = append(rules, arrow{from: part, to: above,
+				reason: "each part of the node agent can be understood without the parts above it",
+				remedy: "move the shared code down, or accept an interface"})
+		}
+	}
 	for _, library := range libraries {
 		for _, service := range services {
 			rules = append(rules, arrow{from: library, to: service,

@@ -246,7 +246,7 @@ func (r *Receiver) firstAnswer() []byte {
 // Preconditions: Enter was called with c.
 func (r *Receiver) Receive(ctx context.Context, c *Caller) error {
 	defer r.leave(c)
-	select {
+	select { // a semaphore could not wait for the end of the cluster as well
 	case r.turn <- struct{}{}:
 	case <-r.ended:
 		return frame.ErrClosed
