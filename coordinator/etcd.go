@@ -109,10 +109,10 @@ func (c *Coordinator) withEmbedded(ctx context.Context, serve func(ctx context.C
 	if err != nil {
 		return err
 	}
-	life, end := context.WithCancelCause(context.WithoutCancel(ctx))
+	serving, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(nil)
 	starting := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
-	return server.Run(life, func(running context.Context, client *clientv3.Client) error {
+	return server.Run(serving, func(running context.Context, client *clientv3.Client) error {
 		if !starting() {
 			return context.Cause(ctx)
 		}

@@ -92,8 +92,8 @@ func (b *book) decide(o round.Outcome) (round.Outcome, error) {
 	return b.outcome, nil
 }
 
-// field is a driver and one agent with one running guest.
-type field struct {
+// rig is a driver and one agent with one running guest.
+type rig struct {
 	agent  *coordinatortest.Agent
 	driver *rounds.Driver
 	job    rounds.Job
@@ -101,15 +101,15 @@ type field struct {
 	deployer *deploy.Deployer
 }
 
-func newField(t *testing.T, b *book) *field {
+func newRig(t *testing.T, b *book) *rig {
 	t.Helper()
-	return newFieldWith(t, b, rounds.Config{})
+	return newRigWith(t, b, rounds.Config{})
 }
 
-// newFieldWith is newField with parts of the driver's configuration.
-func newFieldWith(t *testing.T, b *book, cfg rounds.Config) *field {
+// newRigWith is newRig with parts of the driver's configuration.
+func newRigWith(t *testing.T, b *book, cfg rounds.Config) *rig {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "field") // socket paths are short (unix(7))
+	dir, err := os.MkdirTemp("", "rig") // socket paths are short (unix(7))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func newFieldWith(t *testing.T, b *book, cfg rounds.Config) *field {
 	if err := deployer.Release(t.Context(), inc, []deploy.Node{node}); err != nil {
 		t.Fatal(err)
 	}
-	return &field{agent: a, driver: driver, deployer: deployer, job: rounds.Job{
+	return &rig{agent: a, driver: driver, deployer: deployer, job: rounds.Job{
 		Round: round.ID{Cluster: "c", Epoch: 2}, Fence: inc.Fence, Members: []deploy.Node{node},
 		Options:    round.Options{PauseBudget: time.Second, SkewBudget: time.Second},
 		CheckImage: func(*api.NodeImage) error { return nil },
@@ -169,7 +169,7 @@ func newFieldWith(t *testing.T, b *book, cfg rounds.Config) *field {
 
 func TestRun_StoresEachPhaseBeforeItActs(t *testing.T) {
 	b := &book{}
-	f := newField(t, b)
+	f := newRig(t, b)
 	if err := f.driver.Run(t.Context(), t.Context(), f.job); err != nil {
 		t.Fatal(err)
 	}
@@ -182,7 +182,7 @@ func TestRun_StoresEachPhaseBeforeItActs(t *testing.T) {
 func TestRun_StoreFailsForAWhile(t *testing.T) {
 	lost := fault.New(fault.Unavailable, "etcd elects")
 	b := &book{puts: []error{lost, nil, lost, lost}}
-	f := newField(t, b)
+	f := newRig(t, b)
 	if err := f.driver.Run(t.Context(), t.Context(), f.job); err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +193,7 @@ func TestRun_StoreFailsForAWhile(t *testing.T) {
 
 func TestRun_StoreSaysFenced(t *testing.T) {
 	b := &book{puts: []error{nil, fault.New(fault.Stale, "another leads")}}
-	f := newField(t, b)
+	f := newRig(t, b)
 	err := f.driver.Run(t.Context(), t.Context(), f.job)
 	if fault.ClassOf(err) != fault.Unknown {
 		t.Errorf("Run = %v (%v), want an unknown outcome", err, fault.ClassOf(err))
@@ -217,7 +217,7 @@ func TestRun_FencedWhenDecided(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			b := &book{puts: []error{nil, nil, nil, nil, fault.New(fault.Stale, "another leads")}, commits: tc.commits}
-			f := newField(t, b)
+			f := newRig(t, b)
 			err := f.driver.Run(t.Context(), t.Context(), f.job)
 			if fault.ClassOf(err) != tc.want || err != nil && !strings.Contains(err.Error(), round.ErrFenced.Error()) {
 				t.Errorf("Run = %v (%v), want %v with the reason", err, fault.ClassOf(err), tc.want)
@@ -248,7 +248,7 @@ func TestRun_CommitThatFails(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			b := &book{commits: []error{tc.err}, done: tc.done}
-			f := newField(t, b)
+			f := newRig(t, b)
 			if err := f.driver.Run(t.Context(), t.Context(), f.job); fault.ClassOf(err) != tc.want {
 				t.Errorf("Run = %v (%v), want %v", err, fault.ClassOf(err), tc.want)
 			}
@@ -275,7 +275,7 @@ func TestRecover_AbortsWhatWasNotCommitted(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s/%s", tc.phase, tc.recorded), func(t *testing.T) {
 			b := &book{outcome: tc.recorded}
-			f := newField(t, b)
+			f := newRig(t, b)
 			rec := round.Record{Round: f.job.Round, Token: 1, Members: []round.NodeID{"n1"}, Options: f.job.Options, Phase: tc.phase}
 			f.job.Fence = &api.Fence{Token: 2, Store: 1}
 			if tc.recorded == round.Committed {
@@ -294,7 +294,7 @@ func TestRecover_AbortsWhatWasNotCommitted(t *testing.T) {
 }
 
 // persisted drives the node until its image is durable, as the lost coordinator did.
-func (f *field) persisted(t *testing.T) {
+func (f *rig) persisted(t *testing.T) {
 	t.Helper()
 	job := f.job
 	job.Fence = &api.Fence{Token: 1, Store: 1}

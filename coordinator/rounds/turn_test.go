@@ -11,8 +11,8 @@ import (
 	"fermata/protocol/round"
 )
 
-// other creates a second cluster on the field's agent and returns a round for it.
-func (f *field) other(t *testing.T, b *book) rounds.Job {
+// other creates a second cluster on the rig's agent and returns a round for it.
+func (f *rig) other(t *testing.T, b *book) rounds.Job {
 	t.Helper()
 	inc := deploy.Incarnation{Cluster: "d", Epoch: 1, Fence: f.job.Fence}
 	parts := []deploy.Part{{Node: f.job.Members[0], Guests: []*api.GuestSpec{{Name: "a", MemoryBytes: 1 << 20}}}}
@@ -30,7 +30,7 @@ func (f *field) other(t *testing.T, b *book) rounds.Job {
 // TestRun_KeepsNodesAliveThatWaitToWrite: a node that waits for its turn to write must be told
 // repeatedly that its round continues.
 func TestRun_KeepsNodesAliveThatWaitToWrite(t *testing.T) {
-	f := newFieldWith(t, &book{}, rounds.Config{Writers: 1, KeepAlive: 5 * time.Millisecond})
+	f := newRigWith(t, &book{}, rounds.Config{Writers: 1, KeepAlive: 5 * time.Millisecond})
 	second := f.other(t, &book{})
 	arrived, goOn := make(chan struct{}), make(chan struct{})
 	f.agent.Inject(coordinatortest.Persist, coordinatortest.Park(arrived, goOn))

@@ -139,9 +139,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 				with = x.withQEMU
 			}
 			if err := with(ctx, c); err != nil {
-				return fmt.Errorf("%s: %w", c.describe(), err)
+				return fmt.Errorf("%s: %w", c.text(), err)
 			}
-			note("round %d of %d: %s", round+1, x.n, c.describe())
+			note("round %d of %d: %s", round+1, x.n, c.text())
 		}
 	}
 	doc.Rows, doc.Goals = x.rows, x.rows.goals()

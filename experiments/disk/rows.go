@@ -15,7 +15,7 @@ type cell struct {
 	WrittenMiB int    `json:"written_mib"` // to all disks together, before the first checkpoint
 }
 
-func (c cell) describe() string {
+func (c cell) text() string {
 	return fmt.Sprintf("%s, %d disks, %d MiB", c.Arm, c.Disks, c.WrittenMiB)
 }
 

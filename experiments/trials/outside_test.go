@@ -102,11 +102,11 @@ func TestOutside_SeesNothingUndone(t *testing.T) {
 	}
 }
 
-// TestBypass_GuestsOnABridge connects guests to bridges of their nodes, which VXLAN joins. The
+// TestUnrecorded_GuestsOnABridge connects guests to bridges of their nodes, which VXLAN joins. The
 // checkpoint must then be a barrier cut without being asked for one, and must name the network
 // whose frames it does not contain. While the guests keep running, no datagram may be lost.
 // After a rollback, datagrams may be lost, but none may arrive twice.
-func TestBypass_GuestsOnABridge(t *testing.T) {
+func TestUnrecorded_GuestsOnABridge(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	r := newRig(t, 2, "--bridge", bridge)
 	r.app.Work = guests.RunCanary
@@ -120,7 +120,7 @@ func TestBypass_GuestsOnABridge(t *testing.T) {
 	r.sending()
 	cp := r.checkpoint("--mode", "live")
 	if cp.Cut != "barrier" || len(cp.Unrecorded) != 1 || cp.Unrecorded[0] != "lan" || len(cp.OffFabric) != 2 || len(cp.Networks) != 0 {
-		t.Errorf("%+v: want a barrier cut that bypasses network lan", cp)
+		t.Errorf("%+v: want a barrier cut that does not record network lan", cp)
 	}
 	if totals := r.counted(); !totals.Clean() {
 		t.Errorf("after a checkpoint: %+v, want nothing lost", totals)

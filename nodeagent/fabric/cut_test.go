@@ -15,15 +15,15 @@ import (
 func TestCut_ExactUnderLoad(t *testing.T) {
 	const cuts = 10
 	for name, c := range map[string]struct {
-		ring, life int
-		tls, tight bool
+		ring, breakAfter int
+		tls, tight       bool
 	}{
 		"roomy":           {ring: 0},
 		"small rings":     {ring: 8},
 		"tight queues":    {ring: 8, tight: true},
-		"tight resets":    {ring: 8, tight: true, life: 80_000},
-		"resets":          {ring: 64, life: 80_000},
-		"resets with tls": {ring: 64, life: 100_000, tls: true},
+		"tight resets":    {ring: 8, tight: true, breakAfter: 80_000},
+		"resets":          {ring: 64, breakAfter: 80_000},
+		"resets with tls": {ring: 64, breakAfter: 100_000, tls: true},
 	} {
 		for _, kind := range cutKinds {
 			t.Run(kind.name+", "+name, func(t *testing.T) {
@@ -40,8 +40,8 @@ func TestCut_ExactUnderLoad(t *testing.T) {
 				stop := w.traffic()
 				defer stop()
 				for _, p := range proxies {
-					p.setLife(c.life)
-					if c.life > 0 {
+					p.setBreakAfter(c.breakAfter)
+					if c.breakAfter > 0 {
 						p.reset()
 					}
 				}
@@ -55,7 +55,7 @@ func TestCut_ExactUnderLoad(t *testing.T) {
 				// The test proves something only if each of these has happened, so it
 				// takes more cuts until then.
 				unproven := func() bool {
-					return lossy == 0 || c.life > 0 && resets() == 0 || kind.coloured && w.early() == 0
+					return lossy == 0 || c.breakAfter > 0 && resets() == 0 || kind.coloured && w.early() == 0
 				}
 				for epoch := uint64(2); epoch < 2+cuts || unproven() && epoch < 2+20*cuts; epoch++ {
 					records, err := w.cut(epoch, kind.coloured, -1)

@@ -21,7 +21,7 @@ func TestLink_ResetsLoseDoubleAndReorderNothing(t *testing.T) {
 	w := newRig(t, 2, 1, 0, nil)
 	proxies := w.interpose()
 	for _, p := range proxies {
-		p.setLife(20_000)
+		p.setBreakAfter(20_000)
 		p.reset()
 	}
 	a, b := w.guests()[0], w.guests()[1]

@@ -16,14 +16,14 @@ type proxy struct {
 
 	workers sync.WaitGroup
 
-	mu     sync.Mutex
-	open   sync.Cond // on mu; signalled when shut or ended changes
-	conns  map[net.Conn]bool
-	resets int
-	life   int           // most bytes that a connection carries each way before it breaks; 0: unlimited
-	shut   bool          // bytes to the target wait
-	lag    time.Duration // delay of bytes to the target
-	ended  bool
+	mu         sync.Mutex
+	open       sync.Cond // on mu; signalled when shut or ended changes
+	conns      map[net.Conn]bool
+	resets     int
+	breakAfter int           // most bytes that a connection carries each way before it breaks; 0: unlimited
+	shut       bool          // bytes to the target wait
+	lag        time.Duration // delay of bytes to the target
+	ended      bool
 }
 
 func newProxy(t testing.TB, target string) *proxy {
@@ -66,11 +66,11 @@ func (p *proxy) setShut(shut bool) {
 	p.open.Broadcast()
 }
 
-// setLife makes new connections break after a random number of bytes, at most n each way.
-func (p *proxy) setLife(n int) {
+// setBreakAfter makes new connections break after a random number of bytes, at most n each way.
+func (p *proxy) setBreakAfter(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.life = n
+	p.breakAfter = n
 }
 
 // setLag delays the bytes to the target that come from now on.
@@ -124,10 +124,10 @@ func (p *proxy) accept() {
 //
 // Preconditions: mu is held.
 func (p *proxy) lifetime() int64 {
-	if p.life == 0 {
+	if p.breakAfter == 0 {
 		return 1 << 62
 	}
-	return int64(1 + rand.IntN(p.life))
+	return int64(1 + rand.IntN(p.breakAfter))
 }
 
 // carry copies until either side ends or n bytes are copied, then closes both.

@@ -79,20 +79,20 @@ func awaitComplete(t *testing.T, f *File) {
 	waittest.Until(t, time.Minute, "the file to be complete", func() bool { return f.Status() == Status{State: Complete} })
 }
 
-// Writers share blocks with each other, and in the last life with the background.
+// Writers share blocks with each other, and in the last incarnation with the background.
 func TestFile_KeepsWritesAndFetchesOnce(t *testing.T) {
 	path, o := begin(t)
 	want := bytes.Clone(o.content)
-	const lives, writers, slot = 4, 4, 5000
-	for life := range lives {
+	const incarnations, writers, slot = 4, 4, 5000
+	for incarnation := range incarnations {
 		f, kill := run(t, path, o)
 		var wg sync.WaitGroup
 		for w := range writers {
 			wg.Go(func() {
-				random := rand.New(rand.NewPCG(uint64(life), 0))
+				random := rand.New(rand.NewPCG(uint64(incarnation), 0))
 				for range 8 {
 					off := (random.Int64N(testBytes/slot/writers)*writers + int64(w)) * slot
-					copy(want[off:], bytes.Repeat([]byte{byte(life)}, slot/2))
+					copy(want[off:], bytes.Repeat([]byte{byte(incarnation)}, slot/2))
 					_, err := f.WriteAt(t.Context(), want[off:][:slot/2], off)
 					got := make([]byte, slot)
 					if err == nil {
@@ -104,7 +104,7 @@ func TestFile_KeepsWritesAndFetchesOnce(t *testing.T) {
 				}
 			})
 		}
-		if life == lives-1 {
+		if incarnation == incarnations-1 {
 			close(o.background)
 			awaitComplete(t, f)
 		}

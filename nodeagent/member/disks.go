@@ -18,9 +18,9 @@ import (
 // some milliseconds.
 const endFlushesBudget = 2 * time.Second
 
-// describeDisks adds the disks in a guest's specification to its report. They have been flushed, so
+// listDisks adds the disks in a guest's specification to its report. They have been flushed, so
 // they keep their sizes until endFlushes.
-func (s *session) describeDisks(ctx context.Context, g *guestCut) error {
+func (s *session) listDisks(ctx context.Context, g *guestCut) error {
 	if len(g.Spec.Disks) == 0 {
 		return nil
 	}

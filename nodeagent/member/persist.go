@@ -85,7 +85,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if err != nil {
 		return nil, fmt.Errorf("read the machine's fingerprint: %w", guest.MachineFault(err))
 	}
-	g.report.BypassDropped = wire.BypassDropped(g.Guest) - g.dropped
+	g.report.BypassDropped = wire.DroppedOnBridges(g.Guest) - g.dropped
 	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered), Storage: guest.StorageUses(fingerprint)}
 	if gi.Files, err = s.node.Images.Below(ctx, g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); err != nil {
 		return nil, err

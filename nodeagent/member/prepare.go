@@ -19,9 +19,9 @@ import (
 const writeBack = 30 * time.Second
 
 // prepare checks that every guest can be cut and reserves what the round needs.
-func (w *worker) prepare(life, ctx context.Context, a round.Action) (next preparedSession, err error) {
+func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next preparedSession, err error) {
 	r := w.rounds
-	repo, err := w.storage(life, ctx, a.Round)
+	repo, err := w.storage(workerCtx, ctx, a.Round)
 	if err != nil {
 		return next, err
 	}
@@ -67,7 +67,7 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 		if err := g.Machine.ReadySave(ctx); err != nil {
 			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))
 		}
-		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.BypassDropped(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
+		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
 	w.chooseReferences(ctx, s, repo)
 	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
@@ -82,7 +82,7 @@ func (w *worker) prepare(life, ctx context.Context, a round.Action) (next prepar
 	if err != nil {
 		return next, err
 	}
-	if err := s.each(ctx, "describe disks", s.describeDisks); err != nil {
+	if err := s.each(ctx, "list disks", s.listDisks); err != nil {
 		return next, err
 	}
 	if err := s.each(ctx, "check base images", s.recheckBases); err != nil {

@@ -120,15 +120,15 @@ func (w *worker) finish(a round.Action, err error) {
 }
 
 // storage returns the repository for one round. Its operations end when the round is abandoned or
-// life ends, even if the file system hangs, so that a round never blocks the worker after its end.
-func (w *worker) storage(life, job context.Context, id round.ID) (*repository.Repository, error) {
+// workerCtx ends, even if the file system hangs, so that a round never blocks the worker after its end.
+func (w *worker) storage(workerCtx, job context.Context, id round.ID) (*repository.Repository, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.leave != nil {
 		w.leave()
 	}
 	var ctx context.Context
-	ctx, w.leave = context.WithCancel(life)
+	ctx, w.leave = context.WithCancel(workerCtx)
 	w.storing = id
 	if job.Err() != nil { // the action was abandoned before leave was set
 		w.leave()
@@ -137,8 +137,8 @@ func (w *worker) storage(life, job context.Context, id round.ID) (*repository.Re
 }
 
 // do carries out one action and reports its success to the state machine. ctx ends when the action
-// is abandoned, life when the worker ends.
-func (w *worker) do(life, ctx context.Context, a round.Action) error {
+// is abandoned, workerCtx when the worker ends.
+func (w *worker) do(workerCtx, ctx context.Context, a round.Action) error {
 	r, epoch := w.rounds, a.Round.Epoch
 	begun := time.Now()
 	defer func() {
@@ -149,7 +149,7 @@ func (w *worker) do(life, ctx context.Context, a round.Action) error {
 	if present != nil && !present.belongsTo(epoch) {
 		present = nil
 	}
-	next, err := w.advance(life, ctx, present, a)
+	next, err := w.advance(workerCtx, ctx, present, a)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ var successEvents = map[round.ActionKind]func(*round.Member, round.Epoch){
 }
 
 // advance matches an action with the present phase, carries it out and returns the next phase.
-func (w *worker) advance(life, ctx context.Context, present phase, a round.Action) (phase, error) {
+func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.Action) (phase, error) {
 	switch s := present.(type) {
 	case preparedSession:
 		if a.Kind == round.CutGuests {
@@ -212,7 +212,7 @@ func (w *worker) advance(life, ctx context.Context, present phase, a round.Actio
 	// These actions begin or end a round. They are possible in every phase.
 	switch a.Kind {
 	case round.PrepareGuests:
-		return w.prepare(life, ctx, a)
+		return w.prepare(workerCtx, ctx, a)
 	case round.ResumeGuests:
 		if w.session == nil {
 			return nil, nil

@@ -91,8 +91,8 @@ func TAPStatus(g *guest.Guest, n *api.NICSpec) *api.NICStatus {
 	return s
 }
 
-// BypassDropped returns how many frames the guest's cards on bridges have dropped.
-func BypassDropped(g *guest.Guest) (n uint64) {
+// DroppedOnBridges returns how many frames the guest's cards on bridges have dropped.
+func DroppedOnBridges(g *guest.Guest) (n uint64) {
 	for _, card := range g.Spec.Nics {
 		if card.Bridge != "" {
 			n += TAPStatus(g, card).FramesDropped

@@ -954,6 +954,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type NodeClient interface {
+	// Describe returns the status of the node. Other versions of Fermata call it by this name.
 	Describe(ctx context.Context, in *DescribeRequest, opts ...grpc.CallOption) (*NodeInfo, error)
 	// CheckGuests checks whether CreateGuests could succeed with the same request after the
 	// cluster's present guests on this node have been destroyed. It changes nothing.
@@ -1157,6 +1158,7 @@ func (c *nodeClient) FinishRound(ctx context.Context, in *FinishRoundRequest, op
 // All implementations must embed UnimplementedNodeServer
 // for forward compatibility.
 type NodeServer interface {
+	// Describe returns the status of the node. Other versions of Fermata call it by this name.
 	Describe(context.Context, *DescribeRequest) (*NodeInfo, error)
 	// CheckGuests checks whether CreateGuests could succeed with the same request after the
 	// cluster's present guests on this node have been destroyed. It changes nothing.

@@ -126,7 +126,7 @@ func (o adopted) disks(mon *monitor.Monitor) disk.Config {
 
 func (adopted) refresh(ctx context.Context, disks *disk.Disks, d *Fingerprint) (err error) {
 	if d.Devices, err = hardware.Devices(ctx, disks.Monitor); err == nil {
-		d.Disks, err = disks.Describe(ctx)
+		d.Disks, err = disks.Fingerprint(ctx)
 	}
 	return err
 }

@@ -55,22 +55,22 @@ type Checkpoint struct {
 
 // GuestPart describes one guest's part of a checkpoint.
 type GuestPart struct {
-	Name           string  `json:"name"`
-	Node           string  `json:"node"`
-	Stopped        Instant `json:"stopped"`
-	PauseMS        float64 `json:"pause_ms"`
-	SilentMS       float64 `json:"silent_ms,omitempty"` // time in which the guest received no frames, including its pause
-	GateMS         float64 `json:"gate_ms"`             // time to hold back incoming frames, before the pause
-	StopMS         float64 `json:"stop_ms"`
-	DevicesMS      float64 `json:"devices_ms"`
-	MemoryMS       float64 `json:"memory_ms"`
-	ChannelsMS     float64 `json:"channels_ms"`
-	ResumeMS       float64 `json:"resume_ms"`
-	RawBytes       uint64  `json:"raw_bytes"`
-	NonZeroBytes   uint64  `json:"non_zero_bytes"`
-	FramesRecorded uint64  `json:"frames_recorded"`
-	UndrainedNICs  uint32  `json:"undrained_nics"`
-	BypassDropped  uint64  `json:"bypass_dropped"` // frames from bridges that were dropped because the guest did not take them in time
+	Name             string  `json:"name"`
+	Node             string  `json:"node"`
+	Stopped          Instant `json:"stopped"`
+	PauseMS          float64 `json:"pause_ms"`
+	SilentMS         float64 `json:"silent_ms,omitempty"` // time in which the guest received no frames, including its pause
+	GateMS           float64 `json:"gate_ms"`             // time to hold back incoming frames, before the pause
+	StopMS           float64 `json:"stop_ms"`
+	DevicesMS        float64 `json:"devices_ms"`
+	MemoryMS         float64 `json:"memory_ms"`
+	ChannelsMS       float64 `json:"channels_ms"`
+	ResumeMS         float64 `json:"resume_ms"`
+	RawBytes         uint64  `json:"raw_bytes"`
+	NonZeroBytes     uint64  `json:"non_zero_bytes"`
+	FramesRecorded   uint64  `json:"frames_recorded"`
+	UndrainedNICs    uint32  `json:"undrained_nics"`
+	DroppedOnBridges uint64  `json:"bypass_dropped"` // frames from bridges that were dropped because the guest did not take them in time
 
 	ExcludedBytes uint64 `json:"confidential_bytes"` // excluded memory, which contains zeros after a restart
 
@@ -153,7 +153,7 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		DevicesMS: millis(m.GetDevicesUs()), MemoryMS: millis(m.GetMemoryUs()),
 		ChannelsMS: millis(m.GetChannelsUs()), ResumeMS: millis(m.GetResumeUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
-		FramesRecorded: m.GetFramesRecorded(), UndrainedNICs: m.GetUndrainedNics(), BypassDropped: m.GetBypassDropped(),
+		FramesRecorded: m.GetFramesRecorded(), UndrainedNICs: m.GetUndrainedNics(), DroppedOnBridges: m.GetBypassDropped(),
 		ExcludedBytes: m.GetExcludedBytes(),
 		Mode:          m.GetMode(), ModeReason: m.GetModeReason(),
 		Phases: Phases{
@@ -220,7 +220,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	if len(c.Unrecorded) > 0 {
 		var dropped uint64
 		for _, g := range c.Guests {
-			dropped += g.BypassDropped
+			dropped += g.DroppedOnBridges
 		}
 		f.Add("unrecorded", fmt.Sprintf("networks %s: frames in flight on these bridges are not recorded; %d frames were dropped meanwhile", strings.Join(c.Unrecorded, ", "), dropped))
 	}

@@ -26,8 +26,8 @@ func (n *node) work() {
 	if a.Kind == round.CutGuests && takes > pauseTicks*tick {
 		takes, fails = pauseTicks*tick, true // the driver ends the pause within its budget
 	}
-	gen, life := n.worker.gen, n.gen
-	cancelled := func() bool { return gen != n.worker.gen || life != n.gen }
+	gen, incarnation := n.worker.gen, n.gen
+	cancelled := func() bool { return gen != n.worker.gen || incarnation != n.gen }
 	n.w.after(takes, func() {
 		if cancelled() {
 			return

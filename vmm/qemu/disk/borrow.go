@@ -153,11 +153,11 @@ func (d *Disks) written() []Disk {
 	return disks
 }
 
-// Describe lists all disks of an adopted machine. While disks are borrowed, it returns an error if the
+// Fingerprint lists all disks of an adopted machine. While disks are borrowed, it returns an error if the
 // owner has added, removed, resized or moved a writable one, because the snapshots may lack its data.
 //
 // Preconditions: all snapshots are closed.
-func (d *Disks) Describe(ctx context.Context) ([]blockdev.Disk, error) {
+func (d *Disks) Fingerprint(ctx context.Context) ([]blockdev.Disk, error) {
 	now, err := blockdev.List(ctx, d.Monitor)
 	same := func(a, b blockdev.Disk) bool { return a.Device == b.Device && a.Node == b.Node && a.Size == b.Size }
 	if was := d.borrowed.Load(); err == nil && was != nil && !slices.EqualFunc(*was, blockdev.Writable(now), same) {
