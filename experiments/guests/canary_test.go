@@ -265,6 +265,19 @@ func TestCanary_WaitsForAStalledStream(t *testing.T) {
 	}
 }
 
+// TestCanary_LoadsNoWholeMagic: if the canary loaded the magic number of receipts into a register, the
+// registers that the kernel saves could look like a receipt.
+func TestCanary_LoadsNoWholeMagic(t *testing.T) {
+	mustrun.Need(t, mustrun.GuestImage)
+	program, err := os.ReadFile(filepath.Join(mustrun.GuestDir(t), "canary"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if found := Search(program).Receipts; len(found) > 0 {
+		t.Error("the program contains the whole magic number; store it in halves")
+	}
+}
+
 // TestCanary_CountsEveryInjury proves that the canary counts exactly: it must report as many faults as
 // the wire has caused.
 func TestCanary_CountsEveryInjury(t *testing.T) {

@@ -63,6 +63,9 @@ void books_receipt(uint64_t hash)
 	if (receipt_count == RECEIPTS)
 		return;
 	receipts[receipt_count].masked = hash ^ RECEIPT_MASK;
-	receipts[receipt_count].magic = RECEIPT_MAGIC;
+	/* In halves, so that no register holds the magic number. The kernel saves the registers
+	 * side by side at each interrupt, and two of them would look like a second receipt. */
+	receipts[receipt_count].magic[0] = (uint32_t)RECEIPT_MAGIC;
+	receipts[receipt_count].magic[1] = (uint32_t)(RECEIPT_MAGIC >> 32);
 	receipt_count++;
 }

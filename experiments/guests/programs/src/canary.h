@@ -83,7 +83,7 @@ bool books_enter(struct source *s, uint64_t value, double now);
 /* receipt records a received datagram for tests that search the guest's memory. It exists
  * exactly once, whereas the kernel leaves copies of the datagram itself. */
 struct receipt {
-	uint64_t magic;
+	uint32_t magic[2];	/* RECEIPT_MAGIC */
 	uint64_t masked;	/* datagram's hash ^ RECEIPT_MASK */
 };
 
