@@ -76,10 +76,11 @@ type retrying struct {
 // again calls op until it succeeds, fails with an error that is not transient, or has been
 // repeated for as long as patience.
 func (r *retrying) again(patience time.Duration, op func() error) (err error) {
-	begun := time.Now()
-	_ = wait.Backoff(r.ctx, firstPause, longestPause, func() (done bool, _ error) { // the error of op says more than that of ctx
+	ctx, cancel := context.WithTimeout(r.ctx, patience)
+	defer cancel()
+	_ = wait.Backoff(ctx, firstPause, longestPause, func() (done bool, _ error) { // the error of op says more than that of ctx
 		err = op()
-		return err == nil || !isTransient(err) || time.Since(begun) >= patience, nil
+		return err == nil || !isTransient(err) || ctx.Err() != nil, nil
 	})
 	return err
 }
