@@ -391,8 +391,12 @@ func (f *File) Discard(_ context.Context, e extent.Extent) error {
 // Flush makes the writes to a Complete file durable. Before that it does nothing, because the file
 // would be useless after a crash of the host anyway. Like all requests, it waits if the file is Broken.
 func (f *File) Flush(ctx context.Context) error {
-	if err := f.await(ctx, extent.Extent{}); err != nil || f.Status().State != Complete {
-		return err
+	switch f.Status().State {
+	case Complete:
+		return f.data.Sync()
+	case Broken:
+		return f.await(ctx, extent.Extent{})
+	default:
+		return nil
 	}
-	return f.data.Sync()
 }
