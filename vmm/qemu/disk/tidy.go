@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -237,7 +238,8 @@ func (d *Disks) exportNode(ctx context.Context, name string) error {
 //
 // QEMU closes an export when its requests have ended, and then waits in its main loop for all other
 // requests to the disk. A read of ours through a view may hang, and would then stop the guest. So the
-// views go first. The others stay while QEMU is closing any view, or while another request hangs.
+// views go first. The others stay while QEMU is closing any view. All stay while another request hangs,
+// for which QEMU 10 would wait even to close a view.
 func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
 	return wait.Until(ctx, exportPoll, func() (bool, error) {
 		var exports []struct {
@@ -252,14 +254,13 @@ func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
 			gone = gone && !is(e.ID)
 			reading = reading || isView(e.ID) && (e.Closing || is(e.ID))
 		}
+		answered := sync.OnceValue(func() error { return d.awaitAnswers(ctx) }) // it asks all disks
 		for _, e := range exports {
 			if !is(e.ID) || e.Closing || reading && !isView(e.ID) {
 				continue
 			}
-			if !isView(e.ID) {
-				if err := d.awaitAnswers(ctx); err != nil {
-					return false, err
-				}
+			if err := answered(); err != nil {
+				return false, err
 			}
 			err := d.Monitor.Execute(ctx, "block-export-del", map[string]string{"id": e.ID, "mode": "hard"}, nil)
 			var refused *qmp.Error // if the owner of the machine has just removed it
