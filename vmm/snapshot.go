@@ -36,7 +36,8 @@ type DiskSnapshotter interface {
 //	SnapshotDisk ── Fix ── Open ── (reads) ── Keep ── Close
 //	            guest paused
 //
-// Concurrency: ReadAt may be called from several goroutines at a time, the other methods from one.
+// Concurrency: ReadAt and Release may be called from several goroutines at a time, the other methods
+// from one.
 type DiskSnapshot interface {
 	// Fix fixes the instant.
 	//
@@ -48,6 +49,11 @@ type DiskSnapshot interface {
 
 	// ReadAt reads the content. Errors wrap ErrSnapshotBroken if it was given up.
 	io.ReaderAt
+
+	// Release says that parts will not be read again. The machine may then stop keeping their old
+	// content, so that writes to them cost neither time nor space in the scratch file. Reading them
+	// afterwards may fail, but never returns other content.
+	Release(ctx context.Context, parts extent.Set) error
 
 	// Intact returns nil if everything that was read belongs to the instant, and otherwise an
 	// error that wraps ErrSnapshotBroken.

@@ -20,6 +20,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
+	"fermata/vmm/descriptor"
 	"fermata/vmm/qmp"
 )
 
@@ -110,6 +111,8 @@ func (r *scribeRig) stopAgent(*heldRound) {
 	r.ready()
 }
 
+// fillScratch overwrites parts that have not changed. The first disk may have released them already, but
+// the second one has not.
 func (r *scribeRig) fillScratch(h *heldRound) {
 	r.overwrite()
 	if failed := (*labrun.Failed)(nil); !errors.As(h.finish(), &failed) || failed.Status != fault.NoSpace.ExitCode() {
@@ -138,13 +141,10 @@ func (r *scribeRig) stallRepository(h *heldRound, storage *faultfs.FS) {
 
 // cutNBD shuts down all connections of QEMU's NBD server.
 func (r *scribeRig) cutNBD(*heldRound) {
-	process, err := unix.PidfdOpen(r.qemu, 0)
-	r.check(err)
-	defer unix.Close(process)
 	cut := 0
 	for link := range r.openFiles(r.qemu) {
 		number, _ := strconv.Atoi(filepath.Base(link))
-		fd, err := unix.PidfdGetfd(process, number, 0)
+		fd, err := descriptor.Take(r.qemu, number)
 		if err != nil {
 			continue // it was just closed
 		}

@@ -11,14 +11,19 @@ import (
 
 // readLeaf reads leaf i. It stores the leaf, or only checks it if it was taken from Base. old is
 // the result of oldPages.
-func (p *put) readLeaf(wk *worker, i int, old []object.ID) error {
+func (p *put) readLeaf(wk *worker, i int, old []object.ID) (err error) {
 	if err := p.w.firstErr(); err != nil {
 		return err
 	}
 	if p.kept(p.part(i)) {
-		return p.auditLeaf(wk, i)
+		err = p.auditLeaf(wk, i)
+	} else {
+		err = p.putLeaf(wk, i, old)
 	}
-	return p.putLeaf(wk, i, old)
+	if err != nil {
+		return err
+	}
+	return p.release(extent.Of(p.part(i)))
 }
 
 // putLeaf stores leaf i and its pages.

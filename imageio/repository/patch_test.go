@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -135,5 +136,49 @@ func TestAudit_SkipsEmptyLeaves(t *testing.T) {
 			t.Fatalf("generation %d: %v after %d pieces of work, want 1", epoch+1, err, n)
 		}
 		opt.Base = images[0]
+	}
+}
+
+// releasing is a source that cannot read what was released.
+type releasing struct {
+	tracked
+	mu    sync.Mutex
+	calls []extent.Set
+	gone  extent.Set
+}
+
+func (s *releasing) ReadAt(p []byte, off int64) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.gone.Overlaps(extent.Extent{Off: off, Len: int64(len(p))}) {
+		return 0, errors.New("released")
+	}
+	return s.tracked.ReadAt(p, off)
+}
+
+func (s *releasing) Release(parts extent.Set) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls, s.gone = append(s.calls, parts), s.gone.Union(parts)
+	return nil
+}
+
+func TestPut_ReleasesLeavesEarly(t *testing.T) {
+	const leaf = object.LeafBytes
+	r := mustCreate(t, bigPacks(newCrashFS(t, 1)))
+	data, changed := extent.Of(extent.Extent{Len: 3 * leaf}), extent.Of(extent.Extent{Off: leaf, Len: leaf})
+	var base *Image
+	for i, c := range []struct {
+		audit bool
+		first int64 // bytes of the first release
+	}{{false, leaf}, {false, 2 * leaf}, {true, leaf}} {
+		src := &releasing{tracked: tracked{known: known{stamps(1), 5 * leaf, data}, changed: changed}}
+		_, images, err := round(t.Context(), r, uint64(i+1), func(w *Writer) (*Image, error) {
+			return w.PutImage(t.Context(), src, PutOptions{Base: base, Patch: true, Audit: c.audit})
+		})
+		if err != nil || !src.gone.Equal(data) || src.calls[0].Bytes() != c.first {
+			t.Fatalf("generation %d: %v; released %v, want %d bytes first and then the rest of %v", i+1, err, src.calls, c.first, data)
+		}
+		base = images[0]
 	}
 }

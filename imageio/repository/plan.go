@@ -10,7 +10,7 @@ import (
 
 // plan finishes the leaves that need not be read, and returns a queue of the others.
 //
-// On error: ErrBaseGone.
+// On error: ErrBaseGone, or an error of the source.
 func (p *put) plan() (*leafQueue, error) {
 	if p.opt.Base != nil {
 		if err := p.opt.Base.checkBase(p.w.r, p.size); err != nil {
@@ -21,6 +21,7 @@ func (p *put) plan() (*leafQueue, error) {
 	todo := &leafQueue{waiting: make([]bool, leaves)}
 	var done int64
 	var stats ImageStats
+	var unread extent.Set
 	for i := range leaves {
 		part := p.part(i)
 		read := false
@@ -37,12 +38,23 @@ func (p *put) plan() (*leafQueue, error) {
 		}
 		if read {
 			todo.add(i)
-		} else {
-			done += part.Len
+			continue
+		}
+		done += part.Len
+		if p.data.Overlaps(part) {
+			unread.Add(part)
 		}
 	}
 	p.account(done, stats, openLeaf{})
-	return todo, nil
+	return todo, p.release(unread)
+}
+
+// release tells the source that parts are no longer needed.
+func (p *put) release(parts extent.Set) error {
+	if r, ok := p.src.(Releaser); ok && !parts.Empty() {
+		return r.Release(parts)
+	}
+	return nil
 }
 
 // kept reports whether a leaf is taken from Base.

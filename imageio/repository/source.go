@@ -34,6 +34,13 @@ type Tracked interface {
 	Urgent() (off int64, ok bool)
 }
 
+// Releaser is an optional interface of a Source for which keeping its bytes costs something.
+// PutImage calls Release with the leaves that hold data, as soon as it knows that it will not read
+// them, or has read them. Several goroutines call Release at a time.
+type Releaser interface {
+	Release(parts extent.Set) error
+}
+
 // SectionOf returns a source of the size bytes of r that begin at off. Parts that are not in
 // data must hold zeros.
 func SectionOf(r io.ReaderAt, off, size int64, data extent.Set) Source {

@@ -118,8 +118,13 @@ func (i *diskInstant) Open(ctx context.Context) ([]Object, error) {
 	if err != nil {
 		return nil, d.wrap("open", err)
 	}
+	source := diskSource{d, extents}
+	// It may take long until the disk is stored, and parts without data are never read.
+	if err := d.snapshot.Release(ctx, extent.Of(extent.Extent{Len: extents.Size}).Subtract(source.Data())); err != nil {
+		return nil, d.wrap("open", err)
+	}
 	return []Object{
-		{storage.KindDiskData, d.Name, diskSource{d, extents}},
+		{storage.KindDiskData, d.Name, source},
 		{storage.KindDiskMap, d.Name, storage.DiskMap(extents.Own, extents.Size)},
 	}, failpoint.Inject(ctx, failpoint.AgentAfterOpenDisk)
 }
@@ -151,6 +156,11 @@ func (s diskSource) ReadAt(p []byte, off int64) (int, error) {
 		return n, err
 	}
 	return n, s.disk.wrap("read", err)
+}
+
+// Release implements repository.Releaser.
+func (s diskSource) Release(parts extent.Set) error {
+	return s.disk.wrap("read", s.disk.snapshot.Release(context.Background(), parts))
 }
 
 // Size implements repository.Source.

@@ -105,8 +105,8 @@ func TestDisk_ReadsOneInstant(t *testing.T) {
 		if got := data.Source.(repository.Tracked).Changed(); !got.Contains(changed) || got.Bytes() > changed.Len+clusterBytes {
 			t.Errorf("round %d: %v has changed, want %v and little else", round, got, changed)
 		}
-		got := make([]byte, diskBytes)
-		if _, err := data.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+		got := make([]byte, 1<<20)
+		if _, err := data.ReadAt(got, 1<<20); err != nil || !bytes.Equal(got, want[1<<20:2<<20]) {
 			t.Errorf("round %d: the disk differs from its content at the instant: %v", round, err)
 		}
 		r.must(errors.Join(instant.Whole(t.Context()), instant.Close(), d.Disarm()))
@@ -126,6 +126,17 @@ func TestDisk_FullScratch(t *testing.T) {
 	}
 	r.must(d.Disarm())
 	instant, _ = r.fix(d)
+	r.must(errors.Join(instant.Whole(t.Context()), instant.Close()))
+}
+
+// TestDisk_KeepsOnlyData checks that writes to parts that are never read need no scratch space.
+func TestDisk_KeepsOnlyData(t *testing.T) {
+	r := newDiskRig(t)
+	r.write(1, 0, scratchBytes/2)
+	instant, _ := r.fix(r.disk())
+	_, err := instant.Open(t.Context())
+	r.must(err)
+	r.write(2, 0, diskBytes)
 	r.must(errors.Join(instant.Whole(t.Context()), instant.Close()))
 }
 

@@ -1,6 +1,6 @@
-// Package nbd speaks the NBD (network block device) protocol. Client flushes and reads the exports of
-// QEMU's server, and asks which parts of them have a property, such as having been written to. Server
-// offers disks to QEMU and other programs.
+// Package nbd speaks the NBD (network block device) protocol. Client flushes, reads and trims the
+// exports of QEMU's server, and asks which parts of them have a property, such as having been written
+// to. Server offers disks to QEMU and other programs.
 //
 // Protocol: https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md
 package nbd
@@ -79,11 +79,27 @@ func (c *Client) Size() int64 { return c.size }
 // Flush makes the server flush the disk. If the flush itself fails, the error wraps a
 // unix.Errno, and the connection stays usable.
 func (c *Client) Flush(ctx context.Context) error {
-	return wait.ForIO(ctx, c.conn.SetDeadline, func() error {
-		return c.request(commandFlush, 0, 0, func(r chunk) error {
-			return fmt.Errorf("%w: unknown chunk %d of %d bytes in the answer to a flush", ErrProtocol, r.kind, r.size)
-		})
-	})
+	return c.exchange(ctx, func() error { return c.request(commandFlush, 0, 0, noData) })
+}
+
+// Trim tells the server that a part of the export is no longer needed. Errors are as for Flush.
+func (c *Client) Trim(ctx context.Context, off int64, length uint32) error {
+	return c.exchange(ctx, func() error { return c.request(commandTrim, off, length, noData) })
+}
+
+// exchange runs requests and their replies until ctx ends. The end of the connection is
+// io.ErrUnexpectedEOF, so that nobody takes it for the end of the export.
+func (c *Client) exchange(ctx context.Context, requests func() error) error {
+	err := wait.ForIO(ctx, c.conn.SetDeadline, requests)
+	if errors.Is(err, io.EOF) {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+// noData refuses data in the answer to a request that returns none.
+func noData(r chunk) error {
+	return fmt.Errorf("%w: unknown chunk %d of %d bytes in an answer without data", ErrProtocol, r.kind, r.size)
 }
 
 // request sends a request and reads the reply. It calls data for each chunk that has data, which
@@ -123,11 +139,7 @@ func (c *Client) ReadAt(ctx context.Context, p []byte, off int64) (n int, err er
 	if short {
 		p = p[:c.size-off]
 	}
-	err = wait.ForIO(ctx, c.conn.SetDeadline, func() error { return c.read(p, off) })
-	if errors.Is(err, io.EOF) { // the end of the connection, not of the export
-		err = io.ErrUnexpectedEOF
-	}
-	if err != nil {
+	if err := c.exchange(ctx, func() error { return c.read(p, off) }); err != nil {
 		return 0, err
 	}
 	if short {
@@ -208,7 +220,7 @@ func (c *Client) readData(r chunk, p []byte, off int64) error {
 // Where returns the parts of the export for which is returns true. It receives the server's flags
 // in the metadata context that was passed to New.
 func (c *Client) Where(ctx context.Context, is func(flags uint32) bool) (where extent.Set, err error) {
-	err = wait.ForIO(ctx, c.conn.SetDeadline, func() error {
+	err = c.exchange(ctx, func() error {
 		for off := int64(0); off < c.size; {
 			asked := min(c.size-off, maxStatus)
 			begun := off

@@ -105,4 +105,7 @@ func TestClient_ConnectionEnds(t *testing.T) {
 	if _, err := c.ReadAt(t.Context(), make([]byte, 5000), 0); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("read from a connection that has ended: %v, want io.ErrUnexpectedEOF", err)
 	}
+	if err := c.Trim(t.Context(), 0, 512); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("trim on such a connection: %v, want io.ErrUnexpectedEOF", err)
+	}
 }

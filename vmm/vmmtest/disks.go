@@ -33,6 +33,7 @@ func RunDisks(t *testing.T, driver Driver) {
 		{"changes", reportsChanges},
 		{"changes_meanwhile", reportsNewParts},
 		{"scratch_full", givesUpForTheGuest},
+		{"release", keepsNoReleasedParts},
 		{"not_stopped", fixesOnlyStoppedGuests},
 		{"reattach", removesLeftovers},
 		{"unsupported", refusesReadOnlyDisks},
@@ -281,6 +282,32 @@ func givesUpForTheGuest(t *testing.T, d *diskRig) {
 	then := d.fix(t, next)
 	d.open(t, next)
 	d.wantContent(t, next, then)
+}
+
+// keepsNoReleasedParts overwrites more than fits into the scratch file, but releases most of it first.
+func keepsNoReleasedParts(t *testing.T, d *diskRig) {
+	s := d.prepare(t, mib)
+	then := d.fix(t, s)
+	d.open(t, s)
+	d.write(t, 1, mib, mib/16) // a part may be released after it was copied
+	needed := extent.Extent{Off: 5*mib - 4096, Len: 8192}
+	d.b.must(t, s.Release(d.b.ctx, extent.Of(extent.Extent{Len: diskSize}).Subtract(extent.Of(needed))))
+	d.write(t, 2, 0, diskSize)
+	got := make([]byte, needed.Len)
+	if _, err := s.ReadAt(got, needed.Off); err != nil || !bytes.Equal(got, then[needed.Off:needed.End()]) {
+		t.Errorf("the part that was not released has changed (%v)", err)
+	}
+	if _, err := s.ReadAt(got, 2*mib); err == nil {
+		t.Error("a part was read whose old content was not kept")
+	}
+	d.b.must(t, s.Intact(d.b.ctx))
+	s.Keep()
+	d.b.must(t, s.Close(d.b.ctx))
+
+	next := d.prepare(t, 64*mib)
+	now := d.fix(t, next)
+	wantSame(t, then, now, d.open(t, next).Changed, "was written after its release, but is not reported")
+	d.wantContent(t, next, now)
 }
 
 func fixesOnlyStoppedGuests(t *testing.T, d *diskRig) {

@@ -106,9 +106,10 @@ type fakeSnapshot struct {
 	limit   int64      // immutable
 
 	// All of these are guarded by disk.mu.
-	places  map[int64]int64 // position in scratch of the old content of each overwritten cluster, by number
-	broken  error
-	written extent.Set // written since the instant
+	places   map[int64]int64 // position in scratch of the old content of each overwritten cluster, by number
+	broken   error
+	written  extent.Set // written since the instant
+	released extent.Set
 }
 
 // Fix implements vmm.DiskSnapshot.
@@ -141,6 +142,9 @@ func (s *fakeSnapshot) ReadAt(p []byte, off int64) (n int, err error) {
 	if err := s.intact(); err != nil {
 		return 0, err
 	}
+	if s.released.Overlaps(extent.Extent{Off: off, Len: int64(len(p))}) {
+		return 0, fmt.Errorf("%d bytes at %d: a part was released", len(p), off)
+	}
 	for n < len(p) && off < int64(len(s.disk.content)) {
 		end := min(int64(len(s.disk.content)), (off/clusterBytes+1)*clusterBytes)
 		piece := p[n:min(int64(len(p)), int64(n)+end-off)]
@@ -157,6 +161,14 @@ func (s *fakeSnapshot) ReadAt(p []byte, off int64) (n int, err error) {
 		return n, io.EOF
 	}
 	return n, nil
+}
+
+// Release implements vmm.DiskSnapshot.
+func (s *fakeSnapshot) Release(_ context.Context, parts extent.Set) error {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.released = s.released.Union(parts)
+	return nil
 }
 
 // Intact implements vmm.DiskSnapshot.
@@ -177,7 +189,7 @@ func (s *fakeSnapshot) intact() error {
 func (s *fakeSnapshot) keepOld(where extent.Extent) {
 	where = where.RoundOut(clusterBytes)
 	for off := where.Off; off < where.End() && s.broken == nil; off += clusterBytes {
-		if _, ok := s.places[off/clusterBytes]; ok {
+		if _, ok := s.places[off/clusterBytes]; ok || s.released.Contains(extent.Extent{Off: off, Len: clusterBytes}) {
 			continue
 		}
 		place := int64(len(s.places)) * clusterBytes

@@ -18,6 +18,7 @@ type blockInfo struct {
 
 	Inserted struct {
 		Node     string   `json:"node-name"`
+		Driver   string   `json:"drv"`
 		ReadOnly bool     `json:"ro"`
 		Bases    int      `json:"backing_file_depth"`
 		Bitmaps  []bitmap `json:"dirty-bitmaps"`

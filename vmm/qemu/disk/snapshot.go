@@ -58,6 +58,7 @@ type Snapshot struct {
 	device string // path of the guest's device
 	node   string // the disk
 	based  bool   // whether the disk has a base image; the owner of an adopted disk may change all its images
+	driver string // of the disk's node
 	size   int64  // of the disk
 	since  baseline
 
@@ -194,7 +195,7 @@ func (s *Snapshot) find(ctx context.Context, disk string) (size int64, err error
 			return 0, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
 		}
 		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0 && !s.disks.Others
-		s.size, s.since = b.Inserted.Image.Size, s.since.verify(b)
+		s.driver, s.size, s.since = b.Inserted.Driver, b.Inserted.Image.Size, s.since.verify(b)
 		s.disks.records[disk].kept = s.since // a loss is final, even if this snapshot is not kept
 		return s.size, nil
 	}
@@ -245,9 +246,13 @@ func (s *Snapshot) Open(ctx context.Context) (e vmm.DiskExtents, err error) {
 		return e, err
 	}
 	defer d.changing.Release(1)
+	export := readOnlyExport(s.id+view, s.id+view)
+	export["writable"] = true // for Release; the view refuses all other changes
 	err = d.Monitor.Batch(ctx,
-		&qmp.Call{Name: "blockdev-add", Arguments: map[string]any{"driver": "snapshot-access", "node-name": s.id + view, "file": s.id + filter}},
-		&qmp.Call{Name: "block-export-add", Arguments: readOnlyExport(s.id+view, s.id+view)},
+		&qmp.Call{Name: "blockdev-add", Arguments: map[string]any{
+			"driver": "snapshot-access", "node-name": s.id + view, "file": s.id + filter, "discard": "unmap",
+		}},
+		&qmp.Call{Name: "block-export-add", Arguments: export},
 	)
 	if err != nil {
 		return e, err
@@ -345,20 +350,29 @@ func (s *Snapshot) ReadAt(p []byte, off int64) (int, error) {
 	return s.read(context.Background(), p, off)
 }
 
-func (s *Snapshot) read(ctx context.Context, p []byte, off int64) (int, error) {
+func (s *Snapshot) read(ctx context.Context, p []byte, off int64) (n int, err error) {
+	err = s.withClient(ctx, func(c *nbd.Client) (err error) {
+		n, err = c.ReadAt(ctx, p, off)
+		return err
+	})
+	return n, err
+}
+
+// withClient calls use as soon as a connection to the view is idle.
+func (s *Snapshot) withClient(ctx context.Context, use func(*nbd.Client) error) error {
 	select {
 	case <-s.closed:
-		return 0, fmt.Errorf("%w: it was closed", vmm.ErrSnapshotBroken)
+		return fmt.Errorf("%w: it was closed", vmm.ErrSnapshotBroken)
 	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+		return context.Cause(ctx)
 	case c := <-s.idle:
-		n, err := c.ReadAt(ctx, p, off)
+		err := use(c)
 		s.idle <- c
-		return n, s.explain(ctx, err)
+		return s.explain(ctx, err)
 	}
 }
 
-// explain adds the cause to the error of a read.
+// explain adds the cause to the error of a request to the view.
 func (s *Snapshot) explain(ctx context.Context, err error) error {
 	select {
 	case <-s.closed:
