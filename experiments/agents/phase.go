@@ -1,7 +1,6 @@
 package main
 
 import (
-	"slices"
 	"strings"
 	"syscall"
 
@@ -26,7 +25,7 @@ func phases() []phase {
 	all := []phase{{name: "idle"}}
 	for _, p := range failpoint.Points() {
 		name, ofAgent := strings.CutPrefix(string(p), "nodeagent/")
-		if !ofAgent || slices.Contains(failpoint.DiskPoints(), p) { // the guests have no disks
+		if !ofAgent || p.NeedsDisks() { // the guests have none
 			continue
 		}
 		command := commandCheckpoint

@@ -25,6 +25,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
+	"fermata/vmm/descriptor"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qmp"
 )
@@ -56,6 +57,7 @@ func newLazyRig(t *testing.T) *lazyRig {
 	r := &lazyRig{storage: storage, repository: dir, image: make([]byte, lazyImageMiB<<20)}
 	r.rig = newRig(t, 1, "--repository", dir, "--encrypt", "--no-pacing", "--lazy-rate", "1")
 	r.state = filepath.Join(r.Dir, "nodes", "n1", "state")
+	r.withFailpoints()
 	r.start()
 	t.Cleanup(func() { storage.Rule(nil) })
 
@@ -97,6 +99,12 @@ func (r *lazyRig) check(err error) {
 func (r *lazyRig) raise(command ...string) {
 	r.Helper()
 	r.must(nil, append(command, r.cluster, "--lazy-disks")...)
+	r.meet()
+}
+
+// meet connects to a guest that was just created.
+func (r *lazyRig) meet() {
+	r.Helper()
 	g, err := r.DiskGuest(r.Context(), r.cluster)
 	r.check(err)
 	r.Cleanup(func() { g.Close() })
@@ -222,16 +230,13 @@ func (r *lazyRig) signal(pid int, s unix.Signal) {
 // cutConnections shuts down the filler's connections to QEMU, and returns their number.
 func (r *lazyRig) cutConnections() (n int) {
 	pid := r.filler()
-	pidfd, err := unix.PidfdOpen(pid, 0)
-	r.check(err)
-	defer unix.Close(pidfd)
 	machine := r.machine().PID
 	for _, path := range r.files("/proc", fmt.Sprintf("%d/fd/*", pid)) {
 		if target, _ := os.Readlink(path); !strings.HasPrefix(target, "socket:") {
 			continue
 		}
 		number, _ := strconv.Atoi(filepath.Base(path))
-		fd, err := unix.PidfdGetfd(pidfd, number, 0)
+		fd, err := descriptor.Take(pid, number)
 		if err != nil {
 			continue
 		}
@@ -250,10 +255,18 @@ func (r *lazyRig) machine() qemu.State {
 	return state
 }
 
+// readOverlays makes a restored guest read the data of its overlays, which completes them.
+func (r *lazyRig) readOverlays() {
+	r.Helper()
+	r.do("dd if=/dev/vdc of=/dev/null iflag=direct bs=4M && dd if=/dev/vda of=/dev/null iflag=direct bs=4M count=1")
+}
+
 // awaitIndependence waits until the guest uses its files directly, and the filler has gone.
 func (r *lazyRig) awaitIndependence() {
 	r.Helper()
-	waittest.Until(r.T, stepBudget, "the filler to end", func() bool { return r.filler() == 0 })
+	waittest.Until(r.T, stepBudget, "the filler and its jobs to end", func() bool {
+		return len(r.files(r.guest.Dir, "lazy-*")) == 0 && r.filler() == 0
+	})
 	mon, err := qmp.Dial(r.Context(), r.machine().WatchdogPath)
 	r.check(err)
 	defer mon.Close()
@@ -261,9 +274,8 @@ func (r *lazyRig) awaitIndependence() {
 	r.check(mon.Execute(r.Context(), "query-named-block-nodes", nil, &nodes))
 	var exports []any
 	r.check(mon.Execute(r.Context(), "query-block-exports", nil, &exports))
-	jobs := r.files(r.guest.Dir, "lazy-*")
-	if missing, _ := r.disks(); missing > 0 || len(jobs)+len(exports) > 0 || strings.Contains(fmt.Sprint(nodes), "nbd") {
-		r.Fatalf("%d bytes are missing; jobs %v; QEMU has the nodes %v and the exports %v", missing, jobs, nodes, exports)
+	if missing, _ := r.disks(); missing > 0 || len(exports) > 0 || strings.Contains(fmt.Sprint(nodes), "nbd") {
+		r.Fatalf("%d bytes are missing; QEMU has the nodes %v and the exports %v", missing, nodes, exports)
 	}
 }
 
@@ -316,6 +328,7 @@ func TestLazyDisks(t *testing.T) {
 	r.awaitIndependence()
 	r.do("dd if=/dev/zero of=/dev/vdd oflag=direct bs=4k count=1") // the rest of the cluster becomes references
 	first := r.checkpoint()
+	r.faultsAtSteps()
 	r.check(os.Rename(r.outside, r.outside+".moved"))
 
 	r.Log("the checkpoint is deleted while it is being restored")
@@ -371,7 +384,7 @@ func TestLazyDisks(t *testing.T) {
 		r.probe("vdc")()
 	}
 	hold := slices.Max(r.files(r.repository, "claims/"+r.cluster+"/*"))
-	r.do("dd if=/dev/vdc of=/dev/null iflag=direct bs=4M && dd if=/dev/vda of=/dev/null iflag=direct bs=4M count=1")
+	r.readOverlays()
 	r.awaitIndependence()
 	r.do("kill $scribe && wait $scribe && sync")
 	r.check(run(r.Context(), "qemu-img", "compare", "-U", r.guest.Overlay("c"), filepath.Join(r.Dir, "image.raw")))

@@ -95,7 +95,7 @@ func TestLive_FaultAtEveryStep(t *testing.T) {
 		case failpoint.AgentAfterCreate, failpoint.AgentBeforeRelease:
 			continue // these belong to a restart
 		}
-		if !ofAgent || slices.Contains(failpoint.DiskPoints(), point) { // see TestDiskFaults
+		if !ofAgent || point.NeedsDisks() { // see TestDiskFaults and TestLazyDisks
 			continue
 		}
 		t.Run("agent dies "+name, func(t *testing.T) {

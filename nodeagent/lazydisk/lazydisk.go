@@ -17,6 +17,7 @@ import (
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/storage"
+	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
@@ -74,10 +75,13 @@ func (d *Disks) Serve(ctx context.Context, g *guest.Guest, job filler.Job) (serv
 		return "", err
 	}
 	now := d.sync(ctx)
-	if r := now.reports[server]; now.err == nil && !r.Served {
+	if now.err != nil {
+		return "", now.err
+	}
+	if r := now.reports[server]; !r.Served {
 		return "", fmt.Errorf("the disk filler cannot serve %s: %s", job.Path, r.Problem)
 	}
-	return server, now.err
+	return server, failpoint.Inject(ctx, failpoint.AgentAfterServeDisk)
 }
 
 // Yield makes the background give way until done is called.
@@ -192,7 +196,13 @@ func (d *Disks) switchGuest(ctx context.Context, g *guest.Guest, reports map[str
 		}
 	}
 	for _, dir := range dirs {
+		if err := failpoint.Inject(ctx, failpoint.AgentBeforeSwitchDisk); err != nil {
+			return err
+		}
 		if done, err := g.Machine.LeaveServer(ctx, dir); !done {
+			return err
+		}
+		if err := failpoint.Inject(ctx, failpoint.AgentAfterSwitchDisk); err != nil {
 			return err
 		}
 		if err := os.RemoveAll(dir); err != nil {

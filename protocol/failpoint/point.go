@@ -32,6 +32,8 @@
 // the code.
 package failpoint
 
+import "slices"
+
 // Env names the environment variable that cmd passes to ArmAll.
 const Env = "FERMATA_FAILPOINTS"
 
@@ -110,9 +112,26 @@ func DiskPoints() []Point {
 	return []Point{AgentAfterArmDisk, AgentAfterFixDisk, AgentAfterOpenDisk, AgentBeforeReadDisk, AgentBeforeCloseDisk}
 }
 
+// The points in the life of a lazy disk. An agent reaches them once for each file.
+const (
+	AgentAfterServeDisk   Point = "nodeagent/after-serve-disk"
+	AgentBeforeSwitchDisk Point = "nodeagent/before-switch-disk"
+	AgentAfterSwitchDisk  Point = "nodeagent/after-switch-disk"
+)
+
+// LazyPoints lists the points in the life of a lazy disk, in their order.
+func LazyPoints() []Point {
+	return []Point{AgentAfterServeDisk, AgentBeforeSwitchDisk, AgentAfterSwitchDisk}
+}
+
+// NeedsDisks reports whether only guests with disks reach p.
+func (p Point) NeedsDisks() bool {
+	return slices.Contains(DiskPoints(), p) || slices.Contains(LazyPoints(), p)
+}
+
 // Points lists every point that can be armed.
 func Points() []Point {
-	return append([]Point{
+	return slices.Concat([]Point{
 		CoordinatorBeforeStore, CoordinatorAfterStore, CoordinatorAfterPrepare, CoordinatorAfterCut,
 		CoordinatorAfterPersist, CoordinatorBeforeCommit, CoordinatorAfterCommit, CoordinatorBeforeAbort,
 		CoordinatorAfterAbort, CoordinatorAfterFinish, CoordinatorAfterElection, CoordinatorAfterCheck,
@@ -123,5 +142,5 @@ func Points() []Point {
 		AgentAfterRecordChannels, AgentBeforeResume, AgentAfterResume, AgentBeforePersist, AgentAfterPersist,
 		AgentBeforeJournal, AgentAfterJournal, AgentBeforeFinish, AgentAfterFinish, AgentAfterCreate,
 		AgentBeforeRelease,
-	}, DiskPoints()...)
+	}, DiskPoints(), LazyPoints())
 }

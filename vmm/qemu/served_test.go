@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -163,6 +164,39 @@ func TestLeaveServer(t *testing.T) {
 	must(t, s.Close(ctx))
 	must(t, m.FlushDisks(ctx))
 	if out, err := exec.Command("qemu-io", "-rU", "-c", "read -P 1 0 512k", "-c", "read -P 2 512k 8M", file.f.Name()).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// TestLeaveServer_AfterHalfASwitch continues where an agent has died: QEMU has the file, but does not
+// use it yet.
+func TestLeaveServer_AfterHalfASwitch(t *testing.T) {
+	dir, ctx := t.TempDir(), t.Context()
+	m, file, stop := launchServed(t, dir)
+	must(t, m.Continue(ctx))
+	mon, err := qmp.Dial(ctx, m.State().WatchdogPath)
+	must(t, err)
+	defer mon.Close()
+	var nodes []struct {
+		Name string `json:"node-name"`
+	}
+	must(t, mon.Execute(ctx, "query-named-block-nodes", nil, &nodes))
+	added := 0
+	for _, n := range nodes {
+		if layer, ok := strings.CutSuffix(n.Name, "-nbd"); ok {
+			must(t, mon.Execute(ctx, "blockdev-add", map[string]any{"driver": "file", "node-name": layer + "-file", "filename": file.f.Name()}, nil))
+			added++
+		}
+	}
+	must(t, mon.Close()) // diskIO needs this monitor
+	must(t, diskIO(ctx, m, "data", "write -P 1 0 1M"))
+	if done, err := m.LeaveServer(ctx, dir); added != 1 || !done || err != nil {
+		t.Fatalf("%d files were added; done: %v (%v)", added, done, err)
+	}
+	stop()
+	must(t, diskIO(ctx, m, "data", "write -P 2 1M 8M"))
+	must(t, m.FlushDisks(ctx))
+	if out, err := exec.Command("qemu-io", "-rU", "-c", "read -P 1 0 1M", "-c", "read -P 2 1M 8M", file.f.Name()).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

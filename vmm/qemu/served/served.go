@@ -27,6 +27,10 @@ const (
 	// that, the guest would get I/O errors.
 	reconnectSeconds = 10 * 365 * 24 * 3600
 
+	// openSeconds is how long QEMU tries to connect when it starts. That is enough to replace a server
+	// that dies or hangs at this moment. QEMU has the option since 7.0.
+	openSeconds = 30
+
 	// cleanupTime limits how long we wait for QEMU to give up its spare descriptor of the file.
 	cleanupTime = 2 * time.Second
 )
@@ -64,7 +68,7 @@ func (l Layer) node(part, driver, option string, value any) map[string]any {
 // Blockdev returns the BlockdevOptions that stand for the file when QEMU starts.
 func (l Layer) Blockdev() map[string]any {
 	client := l.node(clientNode, "nbd", "server", map[string]any{"type": "unix", "path": fmt.Sprintf("/proc/self/fd/%d/%s", l.FD, SocketName)})
-	client["reconnect-delay"] = reconnectSeconds
+	client["reconnect-delay"], client["open-timeout"] = reconnectSeconds, openSeconds
 	return l.node(switchNode, "raw", "file", client)
 }
 
