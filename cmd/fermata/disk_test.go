@@ -163,6 +163,8 @@ func TestDisk_EveryKind(t *testing.T) {
 	if got := r.serves("empty", `qemu-img convert -f raw "$disk" copy; debugfs -R 'cat answer' copy 2>/dev/null`); got != "42\n" {
 		t.Errorf("the file on the disk contains %q", got)
 	}
+	// The same as qemu-nbd --connect, but without a device of the kernel. It ends with its only client.
+	r.serves("stored", `qemu-nbd --fork --read-only -f raw -k "$PWD/s" "$disk"; qemu-img compare -f raw -F raw "nbd+unix://?socket=$PWD/s" stored.want`)
 	r.serves("empty", `! qemu-io -f raw -c 'write 0 512' "$disk"`)
 	r.refuses("sim@7 g1 swap", fault.NotFound, "it has stored, outside")
 	r.refuses("sim@7 g1 old", fault.Invalid, "--base")
