@@ -2,7 +2,8 @@
 // until they are durable, the bytes read and stored, and what the guest's own requests notice.
 //
 // Fermata reads disks while the guest runs. Its peers are Fermata with --mode stop, and QEMU's savevm
-// and blockdev-backup. Each cell has its own guest and storage, so that nothing is stored before.
+// and blockdev-backup. QEMU's copy-before-write filter without a reader shows what the copies alone
+// cost. Each cell has its own guest and storage, so that nothing is stored before.
 package main
 
 import (
@@ -31,9 +32,10 @@ const (
 	armStop   = "stop"
 	armSaveVM = "savevm"
 	armBackup = "backup"
+	armFilter = "filter" // no capture: only the copies of old contents
 )
 
-var arms = []string{armLive, armStop, armSaveVM, armBackup}
+var arms = []string{armLive, armStop, armSaveVM, armBackup, armFilter}
 
 type options struct {
 	n, repeats int
@@ -97,7 +99,7 @@ func (o options) cells() (cells []cell) {
 	for i, disks := range o.disks {
 		for _, size := range o.sizes {
 			for _, arm := range o.arms {
-				if i == 0 || arm == armLive {
+				if arm == armLive || i == 0 && (size > 0 || arm != armFilter) {
 					cells = append(cells, cell{arm, disks, size})
 				}
 			}
@@ -134,9 +136,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	note := result.Notes(stderr)
 	for round := range x.n {
 		for _, c := range x.cells() {
-			with := x.withFermata
-			if c.Arm == armSaveVM || c.Arm == armBackup {
-				with = x.withQEMU
+			with := x.withQEMU
+			if c.Arm == armLive || c.Arm == armStop {
+				with = x.withFermata
 			}
 			if err := with(ctx, c); err != nil {
 				return fmt.Errorf("%s: %w", c.text(), err)

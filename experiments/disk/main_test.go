@@ -23,7 +23,7 @@ func TestRun_Quick(t *testing.T) {
 	}
 	for _, arm := range arms {
 		c := cell{arm, 1, 32}
-		if stored := rows.row(c, first).StoredMiB; len(stored) != 1 || stored[0] < 32 {
+		if stored := rows.row(c, first).StoredMiB; arm != armFilter && (len(stored) != 1 || stored[0] < 32) {
 			t.Errorf("%s has stored %v MiB, want at least 32", arm, stored)
 		}
 		if len(rows.row(c, loaded).During.MiBPerS) != 1 {

@@ -66,10 +66,16 @@ func (x *experiment) withQEMU(ctx context.Context, c cell) (err error) {
 	if err := p.machine.Continue(ctx); err != nil {
 		return err
 	}
-	if c.Arm == armSaveVM {
+	switch c.Arm {
+	case armSaveVM:
 		return x.measure(ctx, c, p.DiskGuest, p.saveVM)
+	case armBackup:
+		return x.measure(ctx, c, p.DiskGuest, p.backUp)
+	default:
+		return x.measureLoaded(ctx, x.rows.row(c, loaded), p.DiskGuest, func(ctx context.Context, r *row) error {
+			return p.filter(ctx, r, x.period())
+		})
 	}
-	return x.measure(ctx, c, p.DiskGuest, p.backUp)
 }
 
 func createImage(ctx context.Context, path string, sizeMiB int) error {
@@ -168,6 +174,24 @@ func (p peer) backUp(ctx context.Context, r *row) error {
 		err = errors.Join(err, os.Remove(file))
 	}
 	return err
+}
+
+// filter makes QEMU keep the old contents of the first disk for a period, as in a live checkpoint, but
+// reads nothing.
+func (p peer) filter(ctx context.Context, r *row, period time.Duration) error {
+	scratch, err := os.Create(p.Overlay("scratch"))
+	if err != nil {
+		return err
+	}
+	defer scratch.Close()
+	s, err := p.machine.SnapshotDisk(ctx, "vda", scratch, 2*int64(r.diskMiB())*mib)
+	if err != nil {
+		return err
+	}
+	if err := p.machine.Stop(ctx); err != nil {
+		return err
+	}
+	return errors.Join(s.Fix(ctx), p.machine.Continue(ctx), wait.For(ctx, period), s.Close(ctx))
 }
 
 // awaitJobs waits for the end of all jobs, and returns how many bytes they have processed.

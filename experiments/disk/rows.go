@@ -49,11 +49,11 @@ type row struct {
 	cell
 	Checkpoint string `json:"checkpoint"`
 
-	PauseMS   result.Sample `json:"pause_ms"`
+	PauseMS   result.Sample `json:"pause_ms,omitempty"`
 	DisksMS   result.Sample `json:"disks_ms,omitempty"` // part of Fermata's pause for disks
 	ReadMiB   result.Sample `json:"read_mib,omitempty"` // from disks
-	StoredMiB result.Sample `json:"stored_mib"`
-	DurableS  result.Sample `json:"durable_s"` // from the request on
+	StoredMiB result.Sample `json:"stored_mib,omitempty"`
+	DurableS  result.Sample `json:"durable_s,omitempty"` // from the request on
 
 	Before load `json:"before,omitzero"`
 	During load `json:"during,omitzero"`

@@ -32,12 +32,11 @@ func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, ta
 		}
 		return take(ctx, x.rows.row(c, checkpoint))
 	}
-	fill, rewrite, repeats := "true", "true", 1
+	rewrite, repeats := "true", 1
 	for _, disk := range c.diskNames() {
-		fill += fmt.Sprintf(" && churn fill /dev/%s %d", disk, c.WrittenMiB/c.Disks)
 		rewrite = fmt.Sprintf("churn fill /dev/%s %d", disk, nextMiB)
 	}
-	if err := after(fill, first); err != nil {
+	if err := after(c.fill(), first); err != nil {
 		return err
 	}
 	if c.Arm == armLive {
@@ -59,10 +58,6 @@ func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, ta
 			return err
 		}
 	}
-	// The data is new, so all arms have to store it. Its write-back must not slow down the first period.
-	if _, err := g.Run(ctx, fill+" && dd if=/dev/null of=/dev/vda conv=notrunc,fsync"); err != nil {
-		return err
-	}
 	if err := x.measureLoaded(ctx, x.rows.row(c, loaded), g, take); err != nil {
 		return err
 	}
@@ -80,13 +75,30 @@ func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, ta
 	return take(ctx, x.rows.row(c, cold))
 }
 
-// measureLoaded measures the guest's requests before, during and after a checkpoint.
-func (x *experiment) measureLoaded(ctx context.Context, r *row, g labrun.DiskGuest, take takeFunc) error {
-	period := time.Second
-	if x.quick {
-		period /= 20
+// fill returns the command with which the guest writes new data to all its disks.
+func (c cell) fill() string {
+	command := "true"
+	for _, disk := range c.diskNames() {
+		command += fmt.Sprintf(" && churn fill /dev/%s %d", disk, c.WrittenMiB/c.Disks)
 	}
-	rest := func() error { return wait.For(ctx, period) }
+	return command
+}
+
+// period returns for how long the guest's requests are measured outside a checkpoint.
+func (o options) period() time.Duration {
+	if o.quick {
+		return time.Second / 20
+	}
+	return time.Second
+}
+
+// measureLoaded fills the disks, and measures the guest's requests before, during and after a checkpoint.
+func (x *experiment) measureLoaded(ctx context.Context, r *row, g labrun.DiskGuest, take takeFunc) error {
+	// The data is new, so all arms have to store it. Its write-back must not slow down the first period.
+	if _, err := g.Run(ctx, r.fill()+" && dd if=/dev/null of=/dev/vda conv=notrunc,fsync"); err != nil {
+		return err
+	}
+	rest := func() error { return wait.For(ctx, x.period()) }
 	if err := new(load).measure(ctx, g, r.diskMiB(), rest); err != nil { // warms up the emulator
 		return err
 	}
