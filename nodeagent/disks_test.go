@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -100,6 +102,26 @@ func TestRounds_FullScratchFailsTheCheckpointOnly(t *testing.T) {
 	}
 	if got := b.storedDisk(next, 0); !bytes.Equal(got[:2*mib], bytes.Repeat([]byte{1}, 2*mib)) {
 		t.Error("the next checkpoint does not contain what the guest has written")
+	}
+}
+
+// TestRounds_SayWhenADiskIsCopied checks that a disk is never copied during the pause unnoticed.
+func TestRounds_SayWhenADiskIsCopied(t *testing.T) {
+	b := newRig(t, 1)
+	b.machines[0].noSnapshots = true
+	if err := os.WriteFile(filepath.Join(b.machines[0].dir, "disk-data.qcow2"), bytes.Repeat([]byte{1}, mib), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	image := b.checkpoint(2)
+	report := image.Reports[0]
+	if storage.Find(image.Guests[0], storage.KindDisk, "data") == nil || !strings.Contains(report.DisksReason, "too old") || report.DisksUs == 0 {
+		t.Errorf("objects %v, report %v; want a copy of the disk, its reason and its time", image.Guests[0].Objects, report)
+	}
+	_, err := b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{
+		Round: b.round(3), Nodes: []string{"n1"}, PauseBudgetMs: uint64(stepBudget.Milliseconds()), Mode: api.CaptureMode_CAPTURE_MODE_LIVE,
+	})
+	if fault.ClassOf(err) != fault.Invalid {
+		t.Errorf("prepare in mode live: %v, want a refusal", err)
 	}
 }
 

@@ -43,6 +43,7 @@ type fakeMachine struct {
 
 	onStop, onContinue, onSave, onFlush func(context.Context) error
 	memoryPath                          string // replaces the path of the memory file unless empty
+	noSnapshots                         bool   // its disks can only be copied
 	onSnapshot                          func(vmm.DiskSnapshot) vmm.DiskSnapshot
 
 	noRoom atomic.Bool // the disk is full: the guest's next write stops it
@@ -167,6 +168,9 @@ func (m *fakeMachine) SaveDevices(ctx context.Context) ([]byte, error) {
 }
 
 func (m *fakeMachine) SnapshotDisk(ctx context.Context, disk string, scratch *os.File, limit int64) (vmm.DiskSnapshot, error) {
+	if m.noSnapshots {
+		return nil, fmt.Errorf("%w: it is too old", vmm.ErrUnsupported)
+	}
 	s, err := m.Fake.SnapshotDisk(ctx, disk, scratch, limit)
 	if err == nil && m.onSnapshot != nil {
 		s = m.onSnapshot(s)

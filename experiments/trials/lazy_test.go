@@ -304,6 +304,13 @@ func TestLazyDisks(t *testing.T) {
 	r.do("scribe direct:/dev/vda:0:2 fsync:/dev/vda:2:2 >/dev/console 2>&1 & scribe=$!")
 	r.probe("vdb")()
 
+	r.Log("a second disk gets the same blocks without the repository")
+	served := make(chan struct{})
+	r.packsFail(faultfs.Fault{Wait: served})
+	r.unread += lazyProbeMiB
+	r.probe("vda")()
+	close(served)
+
 	r.Log("a stranger connects")
 	stranger, err := qmp.Connect(r.Context(), r.files(r.guest.Dir, "lazy-*/nbd.sock")[0])
 	r.check(err)

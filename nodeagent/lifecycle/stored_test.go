@@ -64,3 +64,22 @@ func TestStoredBase_IsCached(t *testing.T) {
 	}
 	wantToRead("after its removal", 1)
 }
+
+func TestBuilder_WhatIsLazy(t *testing.T) {
+	for _, c := range []struct {
+		loading       api.DiskLoading
+		bytes         int64
+		base, overlay bool
+	}{
+		{api.DiskLoading_DISK_LOADING_AUTO, lazyFrom - 1, false, false},
+		{api.DiskLoading_DISK_LOADING_AUTO, lazyFrom, true, false},
+		{api.DiskLoading_DISK_LOADING_LAZY, 0, false, false},
+		{api.DiskLoading_DISK_LOADING_LAZY, 1, true, true},
+		{api.DiskLoading_DISK_LOADING_EAGER, lazyFrom, false, false},
+	} {
+		b := builder{loading: c.loading}
+		if base, overlay := b.isLazyBase(c.bytes), b.isLazy(c.bytes); base != c.base || overlay != c.overlay {
+			t.Errorf("%s, %d bytes: base %v, overlay %v; want %v, %v", c.loading, c.bytes, base, overlay, c.base, c.overlay)
+		}
+	}
+}
