@@ -26,8 +26,9 @@ FUZZTIME ?= 10s
 # Packages with concurrent code are tested under the race detector. They are built with failpoints,
 # so that tests can hold, fail and kill the code at each of its steps.
 CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
-	./cmd/internal/lab ./cmd/internal/progress ./cmd/internal/remote \
-	./vmm/qmp ./vmm/nbd ./vmm/uffd ./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
+	./cmd/internal/daemon ./cmd/internal/doctor ./cmd/internal/lab ./cmd/internal/progress \
+	./cmd/internal/remote ./vmm/nbd ./vmm/process ./vmm/qmp ./vmm/uffd ./vmm/vmmtest \
+	./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
 	./imageio/basefile ./imageio/overlap \
 	./imageio/packstore ./imageio/prune ./imageio/transfer ./imageio/tree ./imageio/vfs/...
 
@@ -35,8 +36,8 @@ CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./c
 # a build without failpoints. Their quick tests run a second time under the race detector, except
 # for those in SEQUENTIAL, which use a single goroutine and would take minutes.
 TWICE := ./imageio/repository ./nodeagent/capture ./imageio/index ./imageio/pack \
-	./protocol/failpoint ./protocol/mustrun
-SEQUENTIAL := CrashAnywhere|FlippedByte|^TestPrune_Beside|BytesAnObject
+	./protocol/failpoint ./protocol/mustrun ./vmm/inject
+SEQUENTIAL := CrashAnywhere|FlippedByte|^TestPrune_Beside|BytesAnObject|DiesWithoutHarm
 
 # The guests of these packages send at a fixed rate. On a slow machine, they have no time for anything
 # else unless they get all processors.
