@@ -98,11 +98,11 @@ func (a *Agent) checkImages(ctx context.Context, req *api.CheckGuestsRequest) er
 		return err
 	}
 	if err := a.repo.Refresh(ctx); err != nil {
-		return class(err)
+		return err
 	}
 	reader, err := a.repo.NewReader(ctx, create.GetPacks())
 	if err != nil {
-		return class(err)
+		return err
 	}
 	for i, image := range create.GetImages() {
 		if err := compatible(create.GetGuests()[i], image); err != nil {
@@ -110,7 +110,7 @@ func (a *Agent) checkImages(ctx context.Context, req *api.CheckGuestsRequest) er
 		}
 		for _, o := range image.GetObjects() {
 			if _, err := reader.UniquePages(ctx, []repository.Ref{refOf(o)}); err != nil {
-				return class(err)
+				return err
 			}
 		}
 	}
@@ -184,10 +184,10 @@ func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (m
 		var err error
 		repo := a.repo.Within(ctx, 0)
 		if err = repo.Refresh(ctx); err != nil {
-			return nil, class(err)
+			return nil, err
 		}
 		if reader, err = repo.NewReader(ctx, req.GetPacks()); err != nil {
-			return nil, class(err)
+			return nil, err
 		}
 	}
 	for i, spec := range req.GetGuests() {
@@ -216,7 +216,7 @@ func (g *guest) readBases(ctx context.Context, reader *repository.Reader) (err e
 			return fault.New(fault.Invalid, "disk %s: the content of image %s is missing", d.GetName(), d.GetImage())
 		}
 		if g.bases[d.GetName()], err = reader.ReadBytes(ctx, refOf(d.GetImageContent()), MemoryBytes); err != nil {
-			return class(err)
+			return err
 		}
 	}
 	return nil
@@ -245,7 +245,7 @@ func (g *guest) restore(ctx context.Context, reader *repository.Reader, image *a
 	for _, o := range image.GetObjects() {
 		data, err := reader.ReadBytes(ctx, refOf(o), MemoryBytes)
 		if err != nil {
-			return class(err)
+			return err
 		}
 		switch o.GetKind() {
 		case "memory":
@@ -330,12 +330,4 @@ func (a *Agent) ReadConsole(req *api.ConsoleRequest, stream grpc.ServerStreaming
 // TraceFrames implements api.NodeServer. It sends a single frame.
 func (a *Agent) TraceFrames(req *api.TraceRequest, stream grpc.ServerStreamingServer[api.TraceChunk]) error {
 	return stream.Send(&api.TraceChunk{Node: a.cfg.Name, Frames: []*api.TracedFrame{{Guest: "on " + a.cfg.Name, Nic: req.GetNetwork(), Data: []byte("frame")}}})
-}
-
-// class adds the class to an error of the repository.
-func class(err error) error {
-	if errors.Is(err, repository.ErrCorrupt) {
-		return fault.Wrap(fault.Corrupt, err, "")
-	}
-	return err
 }

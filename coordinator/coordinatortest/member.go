@@ -100,7 +100,7 @@ func (m *member) do(ctx context.Context, action round.Action) {
 		m.machine.GuestsResumed(epoch)
 	case round.StartPersist:
 		if payload, err := m.persist(ctx, action.Round); err != nil {
-			m.fail(action, class(err))
+			m.fail(action, err)
 		} else {
 			m.machine.PersistDone(epoch, payload)
 		}

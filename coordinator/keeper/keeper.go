@@ -35,8 +35,8 @@ type Config struct {
 }
 
 const (
-	// turn is the pause before work that has to wait for its turn is tried again.
-	turn = 10 * time.Second
+	// turnRetry is the pause before work that has to wait for its turn is tried again.
+	turnRetry = 10 * time.Second
 	// betweenDeletions is the shortest pause between deletions of old checkpoints of a cluster.
 	// Each of them lists the whole repository.
 	betweenDeletions = time.Minute
@@ -81,7 +81,7 @@ func (k *Keeper) Begin() {
 	k.Term.OnRelease(k.Look)
 	k.Term.Go(func() {
 		ctx := k.ctx
-		_ = wait.Until(ctx, turn, func() (bool, error) {
+		_ = wait.Until(ctx, turnRetry, func() (bool, error) {
 			all, err := k.Store.Clusters(ctx)
 			if err != nil && ctx.Err() == nil {
 				k.Logger.Error("no automatic checkpoints of clusters that cannot be listed; retrying", "error", err)

@@ -51,7 +51,7 @@ func (w *watch) run(ctx context.Context) {
 		waker := w.waker
 		if err != nil {
 			// The end of our own work must not wake us before the work that we gave way to begins.
-			next, waker = w.Clock.Now().Add(turn), nil
+			next, waker = w.Clock.Now().Add(turnRetry), nil
 		}
 		timer := w.Clock.NewTimer(w.Clock.Until(next))
 		select {
@@ -137,7 +137,7 @@ func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedu
 		return err
 	case fault.ClassOf(err) == fault.Busy:
 		w.Logger.Debug("the deletion of old checkpoints waits for its turn", "cluster", w.cluster, "reason", err)
-		w.deleteAt = now.Add(turn)
+		w.deleteAt = now.Add(turnRetry)
 		if w.refused.IsZero() {
 			w.refused = now
 		}

@@ -90,16 +90,16 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err != nil {
 		return err
 	}
-	s := &stage{options: o}
-	defer func() { err = errors.Join(err, s.steps.Run(ctx, answerBudget)) }()
-	if err := s.prepare(ctx); err != nil {
+	x := &rig{options: o}
+	defer func() { err = errors.Join(err, x.steps.Run(ctx, answerBudget)) }()
+	if err := x.prepare(ctx); err != nil {
 		return err
 	}
 	note := result.Notes(stderr)
 	for _, count := range o.counts {
 		start, restart := row{Guests: count, Operation: "start"}, row{Guests: count, Operation: "restart"}
 		for round := range o.n {
-			if err := s.round(ctx, &start, &restart); err != nil {
+			if err := x.round(ctx, &start, &restart); err != nil {
 				return fmt.Errorf("%d guests: %w", count, err)
 			}
 			note("%d guests: round %d of %d", count, round+1, o.n)

@@ -65,7 +65,7 @@ func Main(ctx context.Context, guestsDir string) error {
 		library: &library{}, pacer: newPacer(), exports: map[string]*export{},
 	}
 	for {
-		switch reports, err := s.turn(ctx, l); {
+		switch reports, err := s.serveOnce(ctx, l); {
 		case err != nil: // guests depend on this process, so it does not give up
 			s.log.Error("cannot look for new jobs", "error", err)
 			time.Sleep(scanEvery)
@@ -83,8 +83,8 @@ func listen(path string) (*net.UnixListener, error) {
 	return qmp.Listen(path)
 }
 
-// turn waits for a call, at most scanEvery. Then it scans the jobs, and answers the call.
-func (s *server) turn(ctx context.Context, l *net.UnixListener) (map[string]Report, error) {
+// serveOnce waits for a call, at most scanEvery. Then it scans the jobs, and answers the call.
+func (s *server) serveOnce(ctx context.Context, l *net.UnixListener) (map[string]Report, error) {
 	if err := l.SetDeadline(time.Now().Add(scanEvery)); err != nil {
 		return nil, err
 	}

@@ -361,9 +361,9 @@ func captureFault(err error) error {
 	case errors.Is(err, uffd.ErrRevoked):
 		return fault.Wrap(fault.Aborted, err, "writes were not tracked while the agent hung")
 	case errors.Is(err, repository.ErrDiverged):
-		return fault.Wrap(fault.Internal, err, "audit: a write was not tracked")
+		return fmt.Errorf("audit: a write was not tracked: %w", err)
 	case errors.Is(err, repository.ErrBaseGone):
-		return fault.Wrap(fault.Aborted, err, "the previous checkpoint is no longer in the repository")
+		return fmt.Errorf("the previous checkpoint is no longer in the repository: %w", err)
 	case errors.Is(err, vmm.ErrSnapshotBroken) && errors.Is(err, unix.ENOSPC):
 		return fault.WithHint(fault.Wrap(fault.NoSpace, err, ""), "free some space below the agent's state_dir, or raise its scratch_mib")
 	case errors.Is(err, vmm.ErrSnapshotBroken):

@@ -131,7 +131,7 @@ func (r *Repository) attempt(ctx context.Context) (*repository.Repository, error
 		if err == nil {
 			repo, err = repository.Open(ctx, cfg)
 		}
-		if errors.Is(err, repository.ErrNotRepository) {
+		if errors.Is(err, repository.ErrNotRepository) { // the coordinator has found it, so only this node lacks it
 			err = fault.New(fault.Unavailable, "there is no repository in %s; is its file system mounted?", cfg.Dir)
 		}
 		answer <- outcome{repo, err}

@@ -248,7 +248,8 @@ func (l *Sender) Stats() Stats {
 	}
 }
 
-// run keeps the link connected until ctx ends.
+// run keeps the link connected until ctx ends. Unlike wait.Backoff, it returns to the shortest pause
+// when the link was up or somebody wakes it.
 func (l *Sender) run(ctx context.Context) {
 	defer close(l.ended)
 	log := l.cfg.Logger.With("peer", l.cfg.To)
