@@ -1,7 +1,6 @@
 package trials
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -12,10 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fermata/experiments/labrun"
 	"fermata/imageio/vfs/faultfs"
 	"fermata/protocol/failpoint"
-	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
 )
 
@@ -84,18 +81,12 @@ func (r *lazyRig) faultAt(step failpoint.Point, f lazyFault) {
 	r.storage.Rule(nil)
 }
 
-// rollBackDuring runs a rollback beside a fault. If it fails, a second one must succeed.
+// rollBackDuring runs a rollback beside a fault, which it must survive.
 func (r *lazyRig) rollBackDuring(strike func()) {
 	ended := make(chan error, 1)
 	go func() { ended <- r.Command(r.Context(), io.Discard, nil, "rollback", r.cluster, "--lazy-disks") }()
 	strike()
-	err := <-ended
-	if failed := (*labrun.Failed)(nil); errors.As(err, &failed) && failed.Status != fault.Internal.ExitCode() {
-		r.Log(failed.Line)
-		r.raise("restart")
-		return
-	}
-	r.check(err)
+	r.check(<-ended)
 	r.meet()
 }
 
