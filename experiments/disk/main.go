@@ -136,11 +136,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	note := result.Notes(stderr)
 	for round := range x.n {
 		for _, c := range x.cells() {
-			with := x.withQEMU
-			if c.Arm == armLive || c.Arm == armStop {
-				with = x.withFermata
-			}
-			if err := with(ctx, c); err != nil {
+			if err := x.trial(ctx, c); err != nil {
 				return fmt.Errorf("%s: %w", c.text(), err)
 			}
 			note("round %d of %d: %s", round+1, x.n, c.text())

@@ -22,10 +22,18 @@ const (
 // takeFunc takes the checkpoint that r describes, and adds its measurements to r.
 type takeFunc func(ctx context.Context, r *row) error
 
-// measure lets a new guest write, and takes all its checkpoints.
-func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, take takeFunc) error {
+// trial measures a cell.
+func (x *experiment) trial(ctx context.Context, c cell) error {
 	ctx, cancel := context.WithTimeout(ctx, trialBudget)
 	defer cancel()
+	if c.Arm == armLive || c.Arm == armStop {
+		return x.withFermata(ctx, c)
+	}
+	return x.withQEMU(ctx, c)
+}
+
+// measure lets a new guest write, and takes all its checkpoints.
+func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, take takeFunc) error {
 	after := func(command, checkpoint string) error {
 		if _, err := g.Run(ctx, command); err != nil {
 			return err
