@@ -116,10 +116,12 @@ type row struct {
 	Corrupt   int64 `json:"corrupt"` // including broken connections
 	Leaked    int64 `json:"leaked"`  // sent outside before a commit, and again after a rollback
 
-	SilenceMS  float64 `json:"silence_ms,omitempty"` // longest silence of a guest; none is measured during restarts
-	StoodMS    float64 `json:"stood_ms,omitempty"`   // longest time that a guest was paused, by its own clock
-	NextFailed int     `json:"next_failed"`          // endings after which the next checkpoint failed
-	Planes     int     `json:"data_planes_replaced"`
+	SilenceMS    float64 `json:"silence_ms,omitempty"`     // longest silence of a guest; none is measured during restarts
+	StoodMS      float64 `json:"stood_ms,omitempty"`       // longest time that a guest was paused, by its own clock
+	NetSilenceMS float64 `json:"net_silence_ms,omitempty"` // the same two without steal time
+	NetStoodMS   float64 `json:"net_stood_ms,omitempty"`
+	NextFailed   int     `json:"next_failed"` // endings after which the next checkpoint failed
+	Planes       int     `json:"data_planes_replaced"`
 }
 
 func (r row) bad() int64 { return r.Lost + r.Doubled + r.Reordered + r.Corrupt }
@@ -194,7 +196,8 @@ func measure(ctx context.Context, o options, cells []cell, note func(string, ...
 		}
 		r.add(after.minus(before))
 		before = after
-		note("%d × %s, %s: %d sent, %d errors, %d leaked; silent for %g ms, paused for %g ms", c.n, c.ending.name, c.phase.name, r.Sent, r.bad(), r.Leaked, r.SilenceMS, r.StoodMS)
+		note("%d × %s, %s: %d sent, %d errors, %d leaked; silent for %g ms, paused for %g ms (%g and %g without steal time)",
+			c.n, c.ending.name, c.phase.name, r.Sent, r.bad(), r.Leaked, r.SilenceMS, r.StoodMS, r.NetSilenceMS, r.NetStoodMS)
 		rows = append(rows, r)
 		total = total.with(r)
 	}
@@ -233,7 +236,15 @@ func (t row) with(r row) row {
 	t.NextFailed += r.NextFailed
 	t.Planes += r.Planes
 	t.SilenceMS, t.StoodMS = max(t.SilenceMS, r.SilenceMS), max(t.StoodMS, r.StoodMS)
+	t.NetSilenceMS, t.NetStoodMS = max(t.NetSilenceMS, r.NetSilenceMS), max(t.NetStoodMS, r.NetStoodMS)
 	return t
+}
+
+// withPulse returns r with the times of p.
+func (r row) withPulse(p pulse) row {
+	r.SilenceMS, r.StoodMS = milliseconds(p.silence), milliseconds(p.stood)
+	r.NetSilenceMS, r.NetStoodMS = milliseconds(p.netSilence), milliseconds(p.netStood)
+	return r
 }
 
 func (r *row) add(c counts) {
@@ -265,7 +276,7 @@ func (b *rig) undisturbed(ctx context.Context, n int) (rows []row, err error) {
 			}
 			worst = worst.max(p)
 		}
-		rows = append(rows, row{Ending: nothingEnded, Phase: phase, SilenceMS: milliseconds(worst.silence), StoodMS: milliseconds(worst.stood)})
+		rows = append(rows, row{Ending: nothingEnded, Phase: phase}.withPulse(worst))
 	}
 	return rows, nil
 }
@@ -284,8 +295,7 @@ func (b *rig) row(ctx context.Context, c cell) (row, error) {
 		r.NextFailed += one(!o.next)
 		r.Planes += one(o.plane)
 	}
-	r.SilenceMS, r.StoodMS = milliseconds(worst.silence), milliseconds(worst.stood)
-	return r, nil
+	return r.withPulse(worst), nil
 }
 
 func one(is bool) int {
@@ -319,7 +329,9 @@ func goals(rows []row) (all []result.Goal) {
 	return append(all,
 		result.AtMost("upgrades that kept the earlier data plane", 0, float64(kept)),
 		result.AtMost("longest silence of a guest, beyond the usual one, ms", longerMS, worst.SilenceMS-usual.SilenceMS),
-		result.AtMost("longest pause of a guest, beyond that of a checkpoint, ms", longerMS, worst.StoodMS-usual.StoodMS))
+		result.AtMost("longest pause of a guest, beyond that of a checkpoint, ms", longerMS, worst.StoodMS-usual.StoodMS),
+		result.AtMost("that silence without steal time, ms", longerMS, worst.NetSilenceMS-usual.NetSilenceMS),
+		result.AtMost("that pause without steal time, ms", longerMS, worst.NetStoodMS-usual.NetStoodMS))
 }
 
 var columns = []result.Column[row]{

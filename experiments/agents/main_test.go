@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"fermata/experiments/result"
 	"fermata/experiments/result/resulttest"
 	"fermata/protocol/mustrun"
 )
@@ -49,22 +50,30 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// TestPulseOf has a guest that is paused for 30 ms, and then waits 50 ms for a processor.
+// TestPulseOf has a guest that is paused for 30 ms, and then waits 50 ms for a processor. The
+// hypervisor has taken 10 ms of those.
 func TestPulseOf(t *testing.T) {
 	begun := time.Now()
 	var beats []beat
 	for at := time.Duration(0); at < 2*time.Second; at += tick {
-		b := beat{heard: begun.Add(at), said: time.Hour + at}
+		b := beat{heard: begun.Add(at), said: time.Hour + at, steal: result.Steal{0}}
 		if at > time.Second {
 			b.heard = b.heard.Add(30 * time.Millisecond)
 		}
 		if at == 1500*time.Millisecond {
 			b.heard = b.heard.Add(50 * time.Millisecond)
 		}
+		if at >= 1500*time.Millisecond {
+			b.steal[0] = 10 * time.Millisecond
+		}
 		beats = append(beats, b)
 	}
 	end := beats[len(beats)-1].heard
-	if got, want := pulseOf(beats, end), (pulse{silence: tick + 50*time.Millisecond, stood: 30 * time.Millisecond}); got != want {
+	want := pulse{
+		silence: tick + 50*time.Millisecond, stood: 30 * time.Millisecond,
+		netSilence: tick + 40*time.Millisecond, netStood: 20 * time.Millisecond,
+	}
+	if got := pulseOf(beats, end); got != want {
 		t.Errorf("pulse %+v, want %+v", got, want)
 	}
 	if got := pulseOf(beats, end.Add(time.Minute)).silence; got != time.Minute {

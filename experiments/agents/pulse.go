@@ -11,6 +11,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/result"
 )
 
 const (
@@ -27,20 +28,27 @@ const (
 type beat struct {
 	heard time.Time     // by the host's clock
 	said  time.Duration // by the guest's monotonic clock, which stands still while the guest is paused
+	steal result.Steal  // when it was heard
 }
 
 // pulse is what the heartbeats of a guest say about a period.
 type pulse struct {
 	silence time.Duration // longest time without a heartbeat; includes waiting for a processor
 	stood   time.Duration // time in which the guest was paused, by its own clock
+
+	// The same without the steal time during the silence, which no program on this machine can prevent.
+	netSilence, netStood time.Duration
 }
 
-func (p pulse) max(q pulse) pulse { return pulse{max(p.silence, q.silence), max(p.stood, q.stood)} }
+func (p pulse) max(q pulse) pulse {
+	return pulse{max(p.silence, q.silence), max(p.stood, q.stood), max(p.netSilence, q.netSilence), max(p.netStood, q.netStood)}
+}
 
 // pulseOf evaluates the heartbeats of a period that ended at end. There must be at least one.
 func pulseOf(beats []beat, end time.Time) (p pulse) {
 	first, last := beats[0].heard, beats[len(beats)-1].heard
 	var before, after []time.Duration // how far the guest's clock is behind, plus a constant
+	var stolen time.Duration          // during the longest silence, which contains any long pause
 	for i, b := range beats {
 		lag := b.heard.Sub(first) - b.said
 		if b.heard.Sub(first) <= calm {
@@ -49,14 +57,19 @@ func pulseOf(beats []beat, end time.Time) (p pulse) {
 		if last.Sub(b.heard) <= calm {
 			after = append(after, lag)
 		}
-		next := end
+		next := beat{heard: end}
 		if i+1 < len(beats) {
-			next = beats[i+1].heard
+			next = beats[i+1]
 		}
-		p.silence = max(p.silence, next.Sub(b.heard))
+		silence, steal := next.heard.Sub(b.heard), next.steal.Since(b.steal)
+		if silence > p.silence {
+			p.silence, stolen = silence, steal
+		}
+		p.netSilence = max(p.netSilence, silence-steal)
 	}
 	// A heartbeat may be heard late, but never early. So the smallest lag is the most accurate.
 	p.stood = max(slices.Min(after)-slices.Min(before), 0)
+	p.netStood = max(p.stood-stolen, 0)
 	return p
 }
 
@@ -86,7 +99,8 @@ func listen(path string) (end func() (pulse, error), err error) {
 			whole := bytes.LastIndexByte(line, '\n') + 1
 			labrun.Each(line[:whole], func(l guests.Line) {
 				if t, ok := l.Body.(guests.Tick); ok {
-					beats = append(beats, beat{now, t.Uptime.Duration()})
+					steal, _ := result.ReadSteal() // without it, the whole silence counts
+					beats = append(beats, beat{now, t.Uptime.Duration(), steal})
 				}
 			})
 			line = slices.Delete(line, 0, whole)

@@ -72,15 +72,22 @@ func Notes(w io.Writer) func(format string, args ...any) {
 // New returns a document without rows for an experiment on this machine, at the commit of the
 // working directory.
 func New[R any](ctx context.Context, name string) (d Document[R], err error) {
-	d.Experiment, d.Date = name, time.Now().UTC().Format(time.DateOnly)
+	d.begun = time.Now()
+	d.Experiment, d.Date = name, d.begun.UTC().Format(time.DateOnly)
+	if d.steal, err = ReadSteal(); err != nil {
+		return d, err
+	}
 	if d.Machine, err = Here(ctx); err == nil {
 		d.Commit, err = Commit(ctx, ".")
 	}
 	return d, err
 }
 
-// Print writes the document to w as JSON or as a table.
+// Print writes the document to w as JSON or as a table, with the steal time since New.
 func (d Document[R]) Print(w io.Writer, asJSON bool, columns []Column[R]) error {
+	if steal, err := ReadSteal(); err == nil && !d.begun.IsZero() { // an error is no reason to lose the result
+		d.Machine.StealPercent = round(100 * steal.Since(d.steal).Seconds() / time.Since(d.begun).Seconds())
+	}
 	if asJSON {
 		return d.Encode(w)
 	}

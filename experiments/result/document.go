@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"time"
 )
 
 // Document is the result of an experiment, as printed with -o json. R is the type of a row,
@@ -23,6 +24,9 @@ type Document[R any] struct {
 	Date       string  `json:"date,omitempty"` // day on which the run began, in UTC, as 2006-01-02
 	Rows       []R     `json:"rows"`
 	Goals      []Goal  `json:"goals"`
+
+	begun time.Time // zero unless the document is from New
+	steal Steal     // at begun
 }
 
 // Goal compares a measured value with the value to reach.

@@ -18,6 +18,8 @@ type Machine struct {
 	Kernel      string  `json:"kernel"` // the version number, without the builder's suffix
 	QEMU        string  `json:"qemu"`
 	LoadAverage float64 `json:"load_average"` // in the minute before the experiment began
+	// StealPercent is the share of the run in which a hypervisor withheld the worst processor (see Steal).
+	StealPercent float64 `json:"steal_percent,omitempty"`
 }
 
 // QEMU is the program that runs the guests of experiments.
@@ -59,8 +61,12 @@ func QEMUVersion(ctx context.Context, program string) (string, error) {
 
 // String describes the machine on one line.
 func (m Machine) String() string {
-	return fmt.Sprintf("%d CPUs, %.0f GiB, Linux %s, QEMU %s, load average %s at the start",
+	text := fmt.Sprintf("%d CPUs, %.0f GiB, Linux %s, QEMU %s, load average %s at the start",
 		m.CPUs, float64(m.MemoryBytes)/(1<<30), m.Kernel, m.QEMU, number(m.LoadAverage))
+	if m.StealPercent > 0 {
+		text += fmt.Sprintf(", steal time %.1f %%", m.StealPercent)
+	}
+	return text
 }
 
 // kernelNumbers returns the version number at the beginning of a kernel release.
