@@ -22,7 +22,7 @@ import (
 	"fermata/experiments/result"
 )
 
-const name = "disk" // also of the cluster
+const name = "disk"
 
 func main() { os.Exit(result.Main(name, run)) }
 
@@ -39,6 +39,7 @@ var arms = []string{armLive, armStop, armSaveVM, armBackup, armFilter}
 
 type options struct {
 	n, repeats int
+	turns      int   // rounds of byTurns; 0: one guest after the other
 	sizes      []int // MiB that the guest writes to all disks together, ascending
 	disks      []int // numbers of disks, ascending
 	arms       []string
@@ -54,6 +55,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.BoolVar(&o.quick, "quick", false, "run a single small round: shows that the experiment works, but measures little")
 	fs.IntVar(&o.n, "n", 3, "number of rounds, each with one guest for every cell")
 	fs.IntVar(&o.repeats, "repeats", 10, "number of incremental live checkpoints of each guest")
+	fs.IntVar(&o.turns, "turns", 0, "instead, run all live guests at once and take this `number` of incremental checkpoints by turns")
 	sizes := fs.String("sizes", "0,256,1024,4096", "`MiB` that the guest writes to all disks together, ascending")
 	disks := fs.String("disks", "1,2,4", "`numbers` of disks, ascending; the peers have only the first")
 	chosen := fs.String("arms", strings.Join(arms, ","), "`ways` to capture disks")
@@ -69,6 +71,12 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		o.guestDir, errs[2] = filepath.Abs(o.guestDir)
 		if o.n < 1 || o.repeats < 1 {
 			errs = append(errs, fmt.Errorf("-n %d -repeats %d: want 1 or more", o.n, o.repeats))
+		}
+		if o.turns < 0 {
+			errs = append(errs, fmt.Errorf("-turns %d: want 0 or more", o.turns))
+		}
+		if o.turns > 0 {
+			*chosen = armLive
 		}
 		o.arms = strings.Split(*chosen, ",")
 		if slices.ContainsFunc(o.arms, func(a string) bool { return !slices.Contains(arms, a) }) {
@@ -133,7 +141,19 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err := labrun.Build(ctx, x.binary()); err != nil {
 		return err
 	}
-	note := result.Notes(stderr)
+	measure := x.oneByOne
+	if x.turns > 0 {
+		measure = x.byTurns
+	}
+	if err := measure(ctx, result.Notes(stderr)); err != nil {
+		return err
+	}
+	doc.Rows, doc.Goals = x.rows, x.rows.goals()
+	return doc.Print(stdout, x.json, columns())
+}
+
+// oneByOne measures one cell after the other.
+func (x *experiment) oneByOne(ctx context.Context, note func(string, ...any)) error {
 	for round := range x.n {
 		for _, c := range x.cells() {
 			if err := x.trial(ctx, c); err != nil {
@@ -142,6 +162,5 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 			note("round %d of %d: %s", round+1, x.n, c.text())
 		}
 	}
-	doc.Rows, doc.Goals = x.rows, x.rows.goals()
-	return doc.Print(stdout, x.json, columns())
+	return nil
 }

@@ -50,7 +50,7 @@ func TestGoals_JudgeTheWorstLiveCell(t *testing.T) {
 }
 
 func TestParseOptions_RefusesNonsense(t *testing.T) {
-	for _, args := range [][]string{{"-n", "0"}, {"-disks", "0"}, {"-sizes", "2,1"}, {"-sizes", "-1"}, {"-sizes", "x"}, {"-arms", "x"}, {"-o", "xml"}, {"more"}} {
+	for _, args := range [][]string{{"-n", "0"}, {"-turns", "-1"}, {"-disks", "0"}, {"-sizes", "2,1"}, {"-sizes", "-1"}, {"-sizes", "x"}, {"-arms", "x"}, {"-o", "xml"}, {"more"}} {
 		if _, err := parseOptions(args, &bytes.Buffer{}); err == nil {
 			t.Errorf("%v was accepted", args)
 		}

@@ -19,6 +19,9 @@ func (c cell) text() string {
 	return fmt.Sprintf("%s, %d disks, %d MiB", c.Arm, c.Disks, c.WrittenMiB)
 }
 
+// cluster returns the name of the guest's cluster.
+func (c cell) cluster() string { return fmt.Sprintf("d%d-%d", c.Disks, c.WrittenMiB) }
+
 // diskMiB returns the size of each disk.
 func (c cell) diskMiB() int { return max(c.WrittenMiB/c.Disks, nextMiB) }
 

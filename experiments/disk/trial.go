@@ -40,10 +40,7 @@ func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, ta
 		}
 		return take(ctx, x.rows.row(c, checkpoint))
 	}
-	rewrite, repeats := "true", 1
-	for _, disk := range c.diskNames() {
-		rewrite = fmt.Sprintf("churn fill /dev/%s %d", disk, nextMiB)
-	}
+	repeats := 1
 	if err := after(c.fill(), first); err != nil {
 		return err
 	}
@@ -51,7 +48,7 @@ func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, ta
 		repeats = x.repeats
 	}
 	for range repeats {
-		if err := after(rewrite, next); err != nil {
+		if err := after(c.rewrite(), next); err != nil {
 			return err
 		}
 	}
@@ -90,6 +87,14 @@ func (c cell) fill() string {
 		command += fmt.Sprintf(" && churn fill /dev/%s %d", disk, c.WrittenMiB/c.Disks)
 	}
 	return command
+}
+
+// rewrite returns the command with which the guest writes nextMiB to its last disk.
+func (c cell) rewrite() string {
+	if c.Disks == 0 {
+		return "true"
+	}
+	return fmt.Sprintf("churn fill /dev/%s %d", c.diskNames()[c.Disks-1], nextMiB)
 }
 
 // period returns for how long the guest's requests are measured outside a checkpoint.
