@@ -35,6 +35,7 @@ import (
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/dataplane"
+	"fermata/nodeagent/fencer"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
@@ -109,7 +110,7 @@ func (a *Agent) assemble(p parts) {
 	})
 	a.wire = &wire.Wire{
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
-		Plane:  p.plane, Process: p.process,
+		Plane:  p.plane, Process: p.process, Fencer: fencer.New(a.log),
 	}
 	rules := hostfile.Rules{Allowed: a.cfg.AllowedPaths, Reserved: []string{a.cfg.StateDir, a.cfg.MemoryDir}}
 	background := pacer.New(a.host.Processes)
@@ -192,6 +193,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	repositoryTried := make(chan struct{})
 	g.Go(func() error {
 		a.storage.Open(gctx, repositoryTried)
+		return nil
+	})
+	g.Go(func() error {
+		a.wire.Fencer.Run(gctx)
 		return nil
 	})
 	g.Go(func() error { // beside the recovery, because a QEMU may not answer until its disks do

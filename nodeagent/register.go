@@ -9,6 +9,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"fermata/nodeagent/fencer"
+	"fermata/nodeagent/wire"
 	"fermata/protocol/address"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -82,6 +84,7 @@ func (a *Agent) notRegistered(coordinator string, err error) {
 func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registerBudget)
 	defer cancel()
+	begun := fencer.Now()
 	info, err := a.Status(ctx)
 	if err != nil {
 		return 0, err
@@ -90,8 +93,12 @@ func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl ti
 	if err != nil {
 		return 0, err
 	}
+	ttl = time.Duration(reply.LeaseTtlMs) * time.Millisecond
+	if err := a.wire.Renew(wire.Renewal{Lease: fencer.Lease{Begun: begun, TTL: ttl}, Withheld: reply.GetWithheld()}); err != nil {
+		a.log.Error("cannot apply the renewed lease; guests may be isolated", "error", err)
+	}
 	a.order(reply.GetSuperseded())
-	return max(time.Duration(reply.LeaseTtlMs)*time.Millisecond, 3*registerRetry/10), nil
+	return max(ttl, 3*registerRetry/10), nil
 }
 
 func (a *Agent) dialCoordinator(addr string) (*grpc.ClientConn, error) {

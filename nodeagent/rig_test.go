@@ -59,6 +59,7 @@ func (m *fakeMachine) PID() int                                             { re
 func (m *fakeMachine) ConsolePath() string                                  { return filepath.Join(m.dir, "console.log") }
 func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { return nil, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
+func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
 func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }
 func (m *fakeMachine) ReadySave(context.Context) error                      { return nil }
 

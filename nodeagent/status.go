@@ -29,7 +29,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Cpus: uint32(runtime.NumCPU()), QemuVersion: a.keeper.QEMU.Version.String(), Kernel: kernelRelease(),
 		Kvm: canKVM(), Version: a.cfg.Version, Incarnation: a.incarnation,
 		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU),
-		RepositoryProblem: a.storage.Problem(), Features: api.Features(),
+		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 	}
 	if id := a.cfg.Identity; id != nil {
 		info.CertificateNotAfterUnixNs = id.NotAfter().UnixNano()
@@ -94,7 +94,7 @@ func (a *Agent) statusOf(g *guest.Guest) *api.GuestStatus {
 // addEnding marks a guest as dead if e says how it has ended.
 func addEnding(s *api.GuestStatus, e *journal.Ending) {
 	if e != nil {
-		s.State, s.Reason, s.EndedUnixNs = api.GuestState_GUEST_STATE_DEAD, e.Why, e.UnixNS
+		s.State, s.Reason, s.EndedUnixNs, s.Ending = api.GuestState_GUEST_STATE_DEAD, e.Why, e.UnixNS, e.Kind
 	}
 }
 
@@ -113,8 +113,14 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 			s.State = api.GuestState_GUEST_STATE_PAUSED
 		case vmm.StatusIOError, vmm.StatusFailed:
 			s.State, s.Reason = api.GuestState_GUEST_STATE_PAUSED, explanation
+			if status == vmm.StatusFailed && explanation != "" {
+				s.Ending = api.GuestEnding_GUEST_ENDING_HUNG
+			}
 		case vmm.StatusDead:
-			s.State = api.GuestState_GUEST_STATE_DEAD
+			if e, err := c.AwaitEnding(ctx, g); err == nil { // without the reason, a power-off would look like a crash
+				s.State = api.GuestState_GUEST_STATE_DEAD
+				addEnding(s, e)
+			}
 		}
 	}
 	for _, n := range g.Spec.Nics {

@@ -45,6 +45,10 @@ func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out r
 		}
 	case opDurable:
 		f.Durable(r.Cluster, r.Epoch)
+	case opFence:
+		err = s.fencer.Set(r.Orders)
+	case opOrders:
+		out.Orders = s.fencer.Orders()
 	default:
 		return cutCall(ctx, f, r)
 	}

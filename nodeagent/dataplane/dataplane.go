@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 )
 
 // Plane is the part of a node's fabric that its agent uses. *fabric.Fabric documents all methods
-// but Belongs.
+// but Belongs, Fence and Orders.
 //
 // Calls identify guests and NICs by name instead of by object. They therefore also work with a
 // fabric that another agent has used before, or that has replaced one that was lost.
@@ -33,6 +34,10 @@ type Plane interface {
 	Inject(cluster string, nic fabric.PortKey, frames [][]byte) error
 	AttachUplink(cfg fabric.UplinkConfig) error
 	Durable(cluster string, epoch uint64)
+
+	// Fence replaces the orders of the data plane's fencer, and Orders returns them.
+	Fence(orders []fencer.Order) error
+	Orders() ([]fencer.Order, error)
 
 	// Guests may be paused during the calls of a cut, so these return when their context ends.
 	BeginCut(cluster string, epoch uint64, members []string, patience time.Duration) error

@@ -130,7 +130,7 @@ func (s *Server) agree(r request) (frameBytes int64, err error) {
 //
 // Preconditions: all connections have ended.
 func (s *Server) freeze() (_ *state, err error) {
-	st := &state{Incarnation: s.incarnation, Inode: s.inode, Settings: s.settings}
+	st := &state{Incarnation: s.incarnation, Inode: s.inode, Settings: s.settings, Orders: s.fencer.Orders()}
 	if st.Links, err = descriptor.Inheritable(s.links.(syscall.Conn)); err != nil {
 		return nil, fmt.Errorf("keep the listener for links: %w", err)
 	}
@@ -150,6 +150,9 @@ func (s *Server) resume(st *state) error {
 	s.incarnation, s.inode = st.Incarnation, st.Inode
 	for _, g := range st.Guests {
 		s.guests[guestKey{g.Cluster, g.Guest}] = &process{pidfd: g.PIDFD, output: g.Output, outputBytes: g.OutputBytes}
+	}
+	if err := s.fencer.Set(st.Orders); err != nil { // it keeps trying
+		s.log.Error("cannot apply the leases of clusters", "error", err)
 	}
 	f := os.NewFile(uintptr(st.Links), "links")
 	l, err := net.FileListener(f)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
 )
@@ -65,6 +66,8 @@ const (
 	opInject       op = "inject"
 	opUplink       op = "attach-uplink"
 	opDurable      op = "durable"
+	opFence        op = "fence"
+	opOrders       op = "orders"
 	opBeginCut     op = "begin-cut"
 	opGate         op = "gate"
 	opDrain        op = "drain"
@@ -104,6 +107,8 @@ type request struct {
 	Output      []string `json:"output,omitempty"`       // for belongs
 	OutputBytes int64    `json:"output_bytes,omitempty"` // for belongs
 
+	Orders []fencer.Order `json:"orders,omitempty"` // for fence
+
 	Files int `json:"files,omitempty"` // number of descriptors sent with the request
 }
 
@@ -125,6 +130,7 @@ type reply struct {
 	Cards    []recordedCard       `json:"cards,omitempty"`
 	Events   []event              `json:"events,omitempty"`
 	Lost     uint64               `json:"lost,omitempty"`
+	Orders   []fencer.Order       `json:"orders,omitempty"`
 }
 
 // recordedCard names the NIC to which the next Bytes of the reply's frames belong.

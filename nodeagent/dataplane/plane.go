@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 )
 
 // Clusters implements Plane.
@@ -83,6 +84,17 @@ func (c *Client) Durable(cluster string, epoch uint64) {
 	if err := c.do(request{Op: opDurable, Cluster: cluster, Epoch: epoch}); err != nil {
 		c.cfg.Logger.Warn("cannot release held frames: they wait for the next checkpoint", "cluster", cluster, "epoch", epoch, "error", err)
 	}
+}
+
+// Fence implements Plane.
+func (c *Client) Fence(orders []fencer.Order) error {
+	return c.do(request{Op: opFence, Orders: orders})
+}
+
+// Orders implements Plane.
+func (c *Client) Orders() ([]fencer.Order, error) {
+	answer, _, err := c.call(context.Background(), request{Op: opOrders}, nil)
+	return answer.Orders, err
 }
 
 // BeginCut implements Plane.

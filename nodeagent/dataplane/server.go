@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 	"fermata/protocol/wait"
 )
 
@@ -38,12 +39,13 @@ type Server struct {
 	listener    *net.UnixListener // immutable
 	inode       uint64            // immutable after resume; of the socket's path
 	log         hclog.Logger      // immutable
+	fencer      *fencer.Fencer    // immutable
 	incarnation string            // immutable after resume
 	needlessFor time.Duration     // immutable; needlessFor outside tests
 	lookEvery   time.Duration     // immutable; lookEvery outside tests
 	end         context.CancelFunc
 
-	work   sync.WaitGroup // connections, and lookRound
+	work   sync.WaitGroup // connections, lookRound and the fencer
 	frozen *state         // for the successor; set by Serve when it returns
 
 	mu        sync.Mutex
@@ -77,7 +79,7 @@ func NewServer(l *net.UnixListener, log hclog.Logger) (*Server, error) {
 		return nil, err
 	}
 	return &Server{
-		listener: l, inode: inode, log: log, incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
+		listener: l, inode: inode, log: log, fencer: fencer.New(log), incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
 		guests: map[guestKey]*process{}, needed: time.Now(),
 	}, nil
 }
@@ -111,6 +113,7 @@ func (s *Server) Serve(ctx context.Context) error {
 		s.runFabric(ctx, cancel)
 	}
 	s.work.Go(func() { s.lookRound(ctx) })
+	s.work.Go(func() { s.fencer.Run(ctx) })
 	for {
 		u, aerr := s.listener.AcceptUnix()
 		if ctx.Err() != nil || errors.Is(aerr, net.ErrClosed) {
@@ -189,6 +192,10 @@ func (s *Server) needless() string {
 			s.needed = time.Now()
 			return ""
 		}
+	}
+	if s.fencer.Needed() { // for adopted guests, which are not among s.guests
+		s.needed = time.Now()
+		return ""
 	}
 	if s.fabric != nil {
 		if clusters, err := s.fabric.Clusters(); err == nil && len(clusters) == 0 {

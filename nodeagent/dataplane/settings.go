@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 	"fermata/protocol/identity"
 )
 
@@ -81,6 +82,12 @@ type Inside struct{ *fabric.Fabric }
 
 // Belongs implements Plane. It does nothing, because the fabric does not outlive its agent.
 func (Inside) Belongs(string, string, Process) error { return nil }
+
+// Fence implements Plane. It does nothing, because the agent has a fencer of its own.
+func (Inside) Fence([]fencer.Order) error { return nil }
+
+// Orders implements Plane.
+func (Inside) Orders() ([]fencer.Order, error) { return nil, nil }
 
 // Gate implements Plane. Like SendMarkers and ChannelState, it does not block, so it ignores the
 // context.

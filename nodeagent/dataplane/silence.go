@@ -17,8 +17,8 @@ const (
 	// callBudget bounds the wait for an answer. A process that takes longer was stopped,
 	// hangs, or runs on a badly overloaded host.
 	callBudget = 10 * time.Second
-	// statsBudget bounds the wait for counters. It is shorter because the node's heartbeat
-	// needs them.
+	// statsBudget bounds the wait for counters and for the fencer. It is shorter because the
+	// node's heartbeat needs them.
 	statsBudget = 2 * time.Second
 )
 
@@ -32,7 +32,7 @@ func (c *Client) budgetOf(r request) time.Duration {
 	switch r.Op {
 	case opWaitMarkers:
 		return 0
-	case opStats:
+	case opStats, opFence, opOrders:
 		return min(statsBudget, c.callBudget)
 	case opDrain:
 		return c.callBudget + r.For

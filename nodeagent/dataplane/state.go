@@ -11,6 +11,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fencer"
 )
 
 // The format of the state that a data plane passes to its successor. All integers are little-endian.
@@ -45,6 +46,7 @@ type state struct {
 	Settings    Settings
 	Links       int // descriptor of the listener for links
 	Guests      []guestState
+	Orders      []fencer.Order
 	Fabric      fabric.State
 }
 

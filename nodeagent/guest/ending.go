@@ -1,14 +1,25 @@
 package guest
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strings"
 	"time"
 
 	"fermata/nodeagent/journal"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/vmm"
 )
+
+// endings has the value on the wire for each ending.
+var endings = []api.GuestEnding{
+	vmm.Exited:     api.GuestEnding_GUEST_ENDING_UNSPECIFIED,
+	vmm.PoweredOff: api.GuestEnding_GUEST_ENDING_POWERED_OFF,
+	vmm.Panicked:   api.GuestEnding_GUEST_ENDING_PANICKED,
+	vmm.Hung:       api.GuestEnding_GUEST_ENDING_HUNG,
+}
 
 // Watch starts a goroutine that reports if g ends by itself. The guest must be complete.
 func (h *Host) Watch(c *Cluster, g *Guest) {
@@ -18,12 +29,15 @@ func (h *Host) Watch(c *Cluster, g *Guest) {
 		<-watched
 		g.endWatch = nil
 	}
+	c.mu.Lock()
+	g.watched = watched
+	c.mu.Unlock()
 	go func() {
 		defer close(watched)
 		select {
 		case <-stop:
 		case <-g.Machine.Exited():
-			h.noteEnd(c, g, journal.Ending{UnixNS: time.Now().UnixNano(), Why: g.Machine.ExitReason()})
+			h.noteEnd(c, g, journal.Ending{UnixNS: time.Now().UnixNano(), Why: g.Machine.ExitReason(), Kind: endings[g.Machine.Ending()]})
 		}
 	}()
 }
@@ -82,6 +96,22 @@ func (c *Cluster) Ending(g *Guest) *journal.Ending {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return g.ending
+}
+
+// AwaitEnding is Ending for a guest whose process is gone. It waits until the end has been noted. The
+// result is nil if the agent has ended the guest.
+func (c *Cluster) AwaitEnding(ctx context.Context, g *Guest) (*journal.Ending, error) {
+	c.mu.Lock()
+	watched := g.watched
+	c.mu.Unlock()
+	if watched != nil {
+		select {
+		case <-watched:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	return c.Ending(g), nil
 }
 
 // RefuseEnded returns an error that names the guests that have ended by themselves, if there are

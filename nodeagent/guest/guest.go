@@ -18,7 +18,7 @@ import (
 
 // Guest is one guest. While it is one of its Cluster's complete guests, its exported fields are
 // immutable. Before and after that, only the holder of the cluster's turn may access them, except
-// Cluster, Spec, Dir and Epoch, which never change.
+// Cluster, Spec, Dir, Epoch and Process, which never change.
 type Guest struct {
 	Cluster  string
 	Spec     *api.GuestSpec
@@ -39,9 +39,10 @@ type Guest struct {
 	endWatch func() // stops what Watch started; nil if it is not running
 
 	// Cluster.mu guards these:
-	state  guestState      // only Cluster.move changes it
-	stall  *stall          // why a stalled guest stands still
-	ending *journal.Ending // how an ended or dead guest has ended
+	state   guestState      // only Cluster.move changes it
+	stall   *stall          // why a stalled guest stands still
+	ending  *journal.Ending // how an ended or dead guest has ended
+	watched <-chan struct{} // closed when the goroutine of Watch has ended; nil before Watch
 }
 
 // Origin says how the present agent came to have a guest.

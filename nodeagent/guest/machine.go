@@ -44,6 +44,8 @@ type Machine interface {
 	// ExitReason returns why the guest has ended, as a sentence with "it" for the guest, or "" if
 	// it has not ended.
 	ExitReason() string
+	// Ending returns how the guest has ended. Call it only after Exited is closed.
+	Ending() vmm.Ending
 	// Failure returns why the guest has vmm.StatusFailed, worded like ExitReason. It returns "" if
 	// the guest has another status, or will leave this one by itself.
 	Failure(ctx context.Context) (string, error)

@@ -21,6 +21,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/protocol/api"
+	"fermata/protocol/fencing"
 )
 
 // openTimeout bounds the wait for another process that still has the file open.
@@ -51,6 +52,7 @@ type Cluster struct {
 	// have them.
 	Cards   map[string][]Card `json:"cards,omitempty"`
 	Uplinks []Uplink          `json:"uplinks,omitempty"`
+	Fencing fencing.Policy    `json:"fencing,omitempty"`
 }
 
 // Card is a NIC of a guest on another node.
@@ -105,8 +107,9 @@ type Lacked struct {
 
 // Ending says when and why a guest ended by itself.
 type Ending struct {
-	UnixNS int64  `json:"unix_ns,omitempty"` // 0 if the time is unknown
-	Why    string `json:"why"`
+	UnixNS int64           `json:"unix_ns,omitempty"` // 0 if the time is unknown
+	Why    string          `json:"why"`
+	Kind   api.GuestEnding `json:"kind,omitempty"`
 }
 
 // Journal is an open journal.

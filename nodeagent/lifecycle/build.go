@@ -160,7 +160,8 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 		MemoryBytes: g.Spec.MemoryBytes, VCPUs: int(g.Spec.Vcpus),
 		Kernel: g.Boot.Kernel, Initrd: g.Boot.Initrd, Cmdline: g.Spec.Cmdline,
 		Disks: disks, NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
-		Dir: g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec.Name),
+		WatchdogDevice: g.Spec.WatchdogDevice,
+		Dir:            g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec.Name),
 	}
 }
 

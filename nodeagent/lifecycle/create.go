@@ -74,6 +74,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, steps.Run(ctx, undoBudget))
+			k.Wire.TryFence()
 		}
 	}()
 	steps.Add(func(context.Context) error { return k.Wire.LeaveCluster(c) })
@@ -100,6 +101,9 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}
 	if err := errors.Join(g.Wait(), updates.err()); err != nil {
 		return err
+	}
+	if err := k.Wire.Fence(); err != nil && req.Fencing != api.Fencing_FENCING_OFF {
+		return fmt.Errorf("apply the lease: %w", err)
 	}
 	if c.Rounds() == nil {
 		if err := k.Rounds.Start(c, nil); err != nil {
@@ -195,8 +199,12 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 // beginIncarnation journals the incarnation of the cluster that req starts or extends, and connects
 // the cluster to the data plane.
 func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest) error {
-	err := c.Update(func(rec *journal.Cluster) {
-		rec.Epoch, rec.Released = req.Epoch, false
+	policy, err := req.Fencing.Domain()
+	if err != nil {
+		return err
+	}
+	err = c.Update(func(rec *journal.Cluster) {
+		rec.Epoch, rec.Released, rec.Fencing = req.Epoch, false, policy
 		rec.Peers, rec.Cards = map[string]string{}, map[string][]journal.Card{}
 		for _, p := range req.Peers {
 			rec.Peers[p.Node] = p.FabricAddress
@@ -213,7 +221,7 @@ func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest
 	if err := k.Wire.JoinCluster(c, req.Epoch); err != nil {
 		return err
 	}
-	return k.Wire.OpenUplinks(c.Name, c.Record().Uplinks, nil)
+	return k.Wire.OpenUplinks(c.Record(), nil)
 }
 
 // uplinksOf converts the uplinks of a request for the journal.

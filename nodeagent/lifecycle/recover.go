@@ -78,6 +78,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
+	k.Wire.TryFence()
 	for _, c := range k.Host.Clusters() {
 		if err := k.Wire.LeaveCluster(c); err != nil {
 			return err

@@ -22,7 +22,7 @@ func (w *Wire) MakeCards(g *guest.Guest) ([]qemu.NIC, error) {
 	var cards []qemu.NIC
 	for _, spec := range g.Spec.Nics {
 		if spec.Bridge != "" {
-			tap, err := w.openTAP(spec.Bridge, spec.Mtu)
+			tap, err := w.openTAP(w.Host.Cluster(g.Cluster).Record(), spec.Bridge, spec.Mtu)
 			if err != nil {
 				return cards, fmt.Errorf("card %s: %w", spec.Name, err)
 			}

@@ -14,6 +14,7 @@ import (
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 )
 
 // tapPattern is the name of TAP devices. The kernel replaces %d by the first free number.
@@ -22,10 +23,11 @@ const tapPattern = "fermata%d"
 const defaultMTU = 1500
 
 // openTAP makes a TAP device on one of the node's bridges. The kernel removes the device when its last
-// descriptor is closed, so a killed process leaves none behind.
+// descriptor is closed, so a killed process leaves none behind. If the cluster is fenced, the device
+// stays down until Fence is called.
 //
 // Source: Documentation/networking/tuntap.rst of the kernel.
-func (w *Wire) openTAP(bridge string, mtu uint32) (_ *os.File, err error) {
+func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32) (_ *os.File, err error) {
 	master, err := w.Bridge(bridge)
 	if err != nil {
 		return nil, err
@@ -57,7 +59,11 @@ func (w *Wire) openTAP(bridge string, mtu uint32) (_ *os.File, err error) {
 	if mtu == 0 {
 		mtu = defaultMTU
 	}
-	return f, errors.Join(netlink.LinkSetMTU(link, int(mtu)), netlink.LinkSetMaster(link, master), netlink.LinkSetUp(link))
+	err = errors.Join(netlink.LinkSetAlias(link, w.alias(rec)), netlink.LinkSetMTU(link, int(mtu)), netlink.LinkSetMaster(link, master))
+	if err == nil && rec.Fencing == fencing.Off {
+		err = netlink.LinkSetUp(link)
+	}
+	return f, err
 }
 
 // Bridge returns the network device of a configured bridge.
@@ -103,27 +109,27 @@ func DroppedOnBridges(g *guest.Guest) (n uint64) {
 
 // OpenUplinks joins networks of a cluster to bridges of this node. It skips the uplinks that are
 // already open. If one fails, it still opens the others.
-func (w *Wire) OpenUplinks(cluster string, uplinks []journal.Uplink, open []fabric.UplinkStats) error {
+func (w *Wire) OpenUplinks(rec journal.Cluster, open []fabric.UplinkStats) error {
 	var errs []error
-	for _, u := range uplinks {
+	for _, u := range rec.Uplinks {
 		if slices.ContainsFunc(open, func(o fabric.UplinkStats) bool { return o.Network == u.Network }) {
 			continue
 		}
-		errs = append(errs, w.openUplink(cluster, u))
+		errs = append(errs, w.openUplink(rec, u))
 	}
 	return errors.Join(errs...)
 }
 
-func (w *Wire) openUplink(cluster string, u journal.Uplink) error {
+func (w *Wire) openUplink(rec journal.Cluster, u journal.Uplink) error {
 	policy, err := u.Outside.Domain()
 	if err != nil {
 		return err
 	}
-	device, err := w.openTAP(u.Bridge, u.MTU)
+	device, err := w.openTAP(rec, u.Bridge, u.MTU)
 	if err != nil {
 		return fmt.Errorf("uplink of network %s: %w", u.Network, err)
 	}
-	err = w.Plane.AttachUplink(fabric.UplinkConfig{Cluster: cluster, Network: u.Network, Outside: policy, Device: device})
+	err = w.Plane.AttachUplink(fabric.UplinkConfig{Cluster: rec.Name, Network: u.Network, Outside: policy, Device: device})
 	if errors.Is(err, fabric.ErrExists) {
 		return nil
 	}

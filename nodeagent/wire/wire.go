@@ -12,6 +12,7 @@ import (
 
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fencer"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
@@ -34,6 +35,11 @@ type Wire struct {
 	Config                    // immutable
 	Plane   dataplane.Plane   // immutable
 	Process *dataplane.Client // immutable; equal to Plane, or nil if the fabric runs in this process (tests)
+	Fencer  *fencer.Fencer    // immutable; the agent's own
+
+	leases   sync.Mutex // held while the fencers get their orders; taken before the locks of Host
+	renewal  Renewal    // the latest; guarded by leases
+	unfenced bool       // neither fencer has orders, as far as is known; guarded by leases
 }
 
 // minRetry and maxRetry bound the delay between attempts to start a new data plane, and to join the
@@ -240,10 +246,11 @@ func (w *Wire) ConnectCluster(c *guest.Cluster) error {
 	if err != nil {
 		return err
 	}
-	if err := w.OpenUplinks(c.Name, rec.Uplinks, stats.Uplinks); err != nil {
+	if err := w.OpenUplinks(rec, stats.Uplinks); err != nil {
 		// The guests can run without their uplink.
 		w.Host.Log.Error("cannot reopen an uplink", "cluster", c.Name, "error", err)
 	}
+	w.TryFence()
 	// Last, because guests and peers then send the frames that they have kept, also to the uplinks.
 	return w.Plane.SetPeers(c.Name, peersOf(rec))
 }

@@ -14,6 +14,7 @@ import (
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/port"
+	"fermata/nodeagent/fencer"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
@@ -140,6 +141,7 @@ func (p *emptyPlane) note(call string) error { p.calls = append(p.calls, call); 
 func (p *emptyPlane) Incarnation() string                             { return "new" }
 func (p *emptyPlane) ContinueCluster(string, uint64, uint64) error    { return p.note("cluster") }
 func (p *emptyPlane) SetPeers(string, []fabric.Peer) error            { return p.note("peers") }
+func (p *emptyPlane) Fence([]fencer.Order) error                      { return nil }
 func (p *emptyPlane) Ungate(string, string) error                     { return p.note("ungate") }
 func (p *emptyPlane) Belongs(string, string, dataplane.Process) error { return nil }
 func (p *emptyPlane) ClusterStats(string) (fabric.ClusterStats, error) {
@@ -152,7 +154,7 @@ func TestRewire_JoinsCardsBeforePeers(t *testing.T) {
 	host := newHost(t)
 	plane := &emptyPlane{}
 	plane.joined = func() { _ = plane.note("card") }
-	w := &Wire{Config: Config{Host: host}, Plane: plane}
+	w := &Wire{Config: Config{Host: host}, Plane: plane, Fencer: fencer.New(host.Log)}
 	c := host.Cluster("c")
 	c.Complete(newGuest(t))
 	if err := w.Rewire(c); err != nil {
@@ -168,7 +170,7 @@ func TestOpenUplinks_TriesEach(t *testing.T) {
 	w := &Wire{Config: Config{Host: guest.NewHost(guest.Config{Node: "n1"})}}
 	allow := api.Outside_OUTSIDE_ALLOW
 	uplinks := []journal.Uplink{{Network: "first", Bridge: "x", Outside: allow}, {Network: "second", Bridge: "x", Outside: allow}}
-	err := w.OpenUplinks("c", uplinks, nil)
+	err := w.OpenUplinks(journal.Cluster{Name: "c", Uplinks: uplinks}, nil)
 	if err == nil || !strings.Contains(err.Error(), "first") || !strings.Contains(err.Error(), "second") {
 		t.Errorf("open two uplinks to a bridge that does not exist: %v, want an error that names both networks", err)
 	}

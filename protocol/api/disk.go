@@ -12,13 +12,6 @@ const (
 	BusSCSI  = "virtio-scsi"
 )
 
-// FeatureDiskKinds is in NodeInfo.Features if the agent knows the fields image, size_bytes, bus, cdrom
-// and no_flush of DiskSpec.
-const FeatureDiskKinds = "disk-kinds"
-
-// Features returns NodeInfo.Features for an agent of this version.
-func Features() []string { return []string{FeatureDiskKinds} }
-
 // Check returns an error if the fields of d do not describe a disk.
 func (d *DiskSpec) Check() error {
 	switch empty := d.GetPath() == "" && d.GetImage() == ""; {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 	"fermata/protocol/outside"
 	"fermata/protocol/round"
 )
@@ -23,6 +24,11 @@ var (
 		outside.Allow: Outside_OUTSIDE_ALLOW,
 		outside.Hold:  Outside_OUTSIDE_HOLD_UNTIL_DURABLE,
 	}
+	fencings = []Fencing{
+		fencing.Off:     Fencing_FENCING_OFF,
+		fencing.Isolate: Fencing_FENCING_ISOLATE,
+		fencing.End:     Fencing_FENCING_END,
+	}
 )
 
 // CutOf returns the value on the wire for one of the kinds of cut.
@@ -33,6 +39,14 @@ func CaptureModeOf(m round.Mode) CaptureMode { return modes[m] }
 
 // OutsideOf returns the value on the wire for one of the policies.
 func OutsideOf(p outside.Policy) Outside { return policies[p] }
+
+// FencingOf returns the value on the wire for one of the policies.
+func FencingOf(p fencing.Policy) Fencing { return fencings[p] }
+
+// Domain is the inverse of FencingOf. An unknown value is an error of class invalid.
+func (x Fencing) Domain() (fencing.Policy, error) {
+	return domain[fencing.Policy]("fencing policy", fencings, x)
+}
 
 // Domain is the inverse of CutOf. An unknown value is an error of class invalid.
 func (x Cut) Domain() (round.Cut, error) { return domain[round.Cut]("cut", cuts, x) }

@@ -12,6 +12,7 @@ import (
 func TestEnums_ConvertEveryValue(t *testing.T) {
 	convertsAll(t, "CUT_", Cut_value, CutOf, Cut.Domain)
 	convertsAll(t, "CAPTURE_MODE_", CaptureMode_value, CaptureModeOf, CaptureMode.Domain)
+	convertsAll(t, "FENCING_", Fencing_value, FencingOf, Fencing.Domain)
 	convertsAll(t, "OUTSIDE_", Outside_value, OutsideOf, Outside.Domain)
 }
 

@@ -78,6 +78,56 @@ func (DiskLoading) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{0}
 }
 
+// Fencing says what a node does to the guests of a cluster when its lease has expired.
+type Fencing int32
+
+const (
+	Fencing_FENCING_OFF     Fencing = 0 // nothing
+	Fencing_FENCING_ISOLATE Fencing = 1 // cut them off from everything outside their cluster
+	Fencing_FENCING_END     Fencing = 2 // isolate them, and later end them
+)
+
+// Enum value maps for Fencing.
+var (
+	Fencing_name = map[int32]string{
+		0: "FENCING_OFF",
+		1: "FENCING_ISOLATE",
+		2: "FENCING_END",
+	}
+	Fencing_value = map[string]int32{
+		"FENCING_OFF":     0,
+		"FENCING_ISOLATE": 1,
+		"FENCING_END":     2,
+	}
+)
+
+func (x Fencing) Enum() *Fencing {
+	p := new(Fencing)
+	*p = x
+	return p
+}
+
+func (x Fencing) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Fencing) Descriptor() protoreflect.EnumDescriptor {
+	return file_fermata_proto_enumTypes[1].Descriptor()
+}
+
+func (Fencing) Type() protoreflect.EnumType {
+	return &file_fermata_proto_enumTypes[1]
+}
+
+func (x Fencing) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Fencing.Descriptor instead.
+func (Fencing) EnumDescriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
 // Cut selects how the cuts of all guests become one consistent cut.
 type Cut int32
 
@@ -109,11 +159,11 @@ func (x Cut) String() string {
 }
 
 func (Cut) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[1].Descriptor()
+	return file_fermata_proto_enumTypes[2].Descriptor()
 }
 
 func (Cut) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[1]
+	return &file_fermata_proto_enumTypes[2]
 }
 
 func (x Cut) Number() protoreflect.EnumNumber {
@@ -122,7 +172,7 @@ func (x Cut) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cut.Descriptor instead.
 func (Cut) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{2}
 }
 
 // CaptureMode selects how the memory of a guest is captured.
@@ -159,11 +209,11 @@ func (x CaptureMode) String() string {
 }
 
 func (CaptureMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[2].Descriptor()
+	return file_fermata_proto_enumTypes[3].Descriptor()
 }
 
 func (CaptureMode) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[2]
+	return &file_fermata_proto_enumTypes[3]
 }
 
 func (x CaptureMode) Number() protoreflect.EnumNumber {
@@ -172,7 +222,62 @@ func (x CaptureMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CaptureMode.Descriptor instead.
 func (CaptureMode) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{3}
+}
+
+type OperationState int32
+
+const (
+	OperationState_OPERATION_STATE_UNSPECIFIED OperationState = 0
+	OperationState_OPERATION_STATE_RUNNING     OperationState = 1
+	OperationState_OPERATION_STATE_DONE        OperationState = 2
+	OperationState_OPERATION_STATE_FAILED      OperationState = 3
+	OperationState_OPERATION_STATE_CANCELLED   OperationState = 4
+)
+
+// Enum value maps for OperationState.
+var (
+	OperationState_name = map[int32]string{
+		0: "OPERATION_STATE_UNSPECIFIED",
+		1: "OPERATION_STATE_RUNNING",
+		2: "OPERATION_STATE_DONE",
+		3: "OPERATION_STATE_FAILED",
+		4: "OPERATION_STATE_CANCELLED",
+	}
+	OperationState_value = map[string]int32{
+		"OPERATION_STATE_UNSPECIFIED": 0,
+		"OPERATION_STATE_RUNNING":     1,
+		"OPERATION_STATE_DONE":        2,
+		"OPERATION_STATE_FAILED":      3,
+		"OPERATION_STATE_CANCELLED":   4,
+	}
+)
+
+func (x OperationState) Enum() *OperationState {
+	p := new(OperationState)
+	*p = x
+	return p
+}
+
+func (x OperationState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OperationState) Descriptor() protoreflect.EnumDescriptor {
+	return file_fermata_proto_enumTypes[4].Descriptor()
+}
+
+func (OperationState) Type() protoreflect.EnumType {
+	return &file_fermata_proto_enumTypes[4]
+}
+
+func (x OperationState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OperationState.Descriptor instead.
+func (OperationState) EnumDescriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{4}
 }
 
 type ClusterState int32
@@ -226,11 +331,11 @@ func (x ClusterState) String() string {
 }
 
 func (ClusterState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[3].Descriptor()
+	return file_fermata_proto_enumTypes[5].Descriptor()
 }
 
 func (ClusterState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[3]
+	return &file_fermata_proto_enumTypes[5]
 }
 
 func (x ClusterState) Number() protoreflect.EnumNumber {
@@ -239,7 +344,7 @@ func (x ClusterState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClusterState.Descriptor instead.
 func (ClusterState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{5}
 }
 
 type GuestState int32
@@ -284,11 +389,11 @@ func (x GuestState) String() string {
 }
 
 func (GuestState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[4].Descriptor()
+	return file_fermata_proto_enumTypes[6].Descriptor()
 }
 
 func (GuestState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[4]
+	return &file_fermata_proto_enumTypes[6]
 }
 
 func (x GuestState) Number() protoreflect.EnumNumber {
@@ -297,7 +402,60 @@ func (x GuestState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GuestState.Descriptor instead.
 func (GuestState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{6}
+}
+
+// GuestEnding says how a guest has ended by itself, or has stopped for good.
+type GuestEnding int32
+
+const (
+	GuestEnding_GUEST_ENDING_UNSPECIFIED GuestEnding = 0 // it has not, or its QEMU has exited for another or an unknown reason
+	GuestEnding_GUEST_ENDING_POWERED_OFF GuestEnding = 1 // in good order
+	GuestEnding_GUEST_ENDING_PANICKED    GuestEnding = 2
+	GuestEnding_GUEST_ENDING_HUNG        GuestEnding = 3 // its watchdog device has fired, or QEMU cannot run it any more
+)
+
+// Enum value maps for GuestEnding.
+var (
+	GuestEnding_name = map[int32]string{
+		0: "GUEST_ENDING_UNSPECIFIED",
+		1: "GUEST_ENDING_POWERED_OFF",
+		2: "GUEST_ENDING_PANICKED",
+		3: "GUEST_ENDING_HUNG",
+	}
+	GuestEnding_value = map[string]int32{
+		"GUEST_ENDING_UNSPECIFIED": 0,
+		"GUEST_ENDING_POWERED_OFF": 1,
+		"GUEST_ENDING_PANICKED":    2,
+		"GUEST_ENDING_HUNG":        3,
+	}
+)
+
+func (x GuestEnding) Enum() *GuestEnding {
+	p := new(GuestEnding)
+	*p = x
+	return p
+}
+
+func (x GuestEnding) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (GuestEnding) Descriptor() protoreflect.EnumDescriptor {
+	return file_fermata_proto_enumTypes[7].Descriptor()
+}
+
+func (GuestEnding) Type() protoreflect.EnumType {
+	return &file_fermata_proto_enumTypes[7]
+}
+
+func (x GuestEnding) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use GuestEnding.Descriptor instead.
+func (GuestEnding) EnumDescriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 // Outside says what happens to frames that guests send out of their cluster.
@@ -337,11 +495,11 @@ func (x Outside) String() string {
 }
 
 func (Outside) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[5].Descriptor()
+	return file_fermata_proto_enumTypes[8].Descriptor()
 }
 
 func (Outside) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[5]
+	return &file_fermata_proto_enumTypes[8]
 }
 
 func (x Outside) Number() protoreflect.EnumNumber {
@@ -350,7 +508,7 @@ func (x Outside) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outside.Descriptor instead.
 func (Outside) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 type CreateClusterRequest struct {
@@ -762,7 +920,7 @@ func (x *SetScheduleRequest) GetSchedule() *CheckpointSchedule {
 type CheckpointSchedule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Every         string                 `protobuf:"bytes,1,opt,name=every,proto3" json:"every,omitempty"` // "never", "auto" or an interval such as "5m"
-	Mtbf          string                 `protobuf:"bytes,2,opt,name=mtbf,proto3" json:"mtbf,omitempty"`   // mean time between failures for "auto", such as "24h"; empty: the default
+	Mtbf          string                 `protobuf:"bytes,2,opt,name=mtbf,proto3" json:"mtbf,omitempty"`   // mean time between failures for "auto", such as "24h", or "learn"; empty: the default
 	Keep          *Retention             `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -989,6 +1147,237 @@ func (x *ScheduleStatus) GetReason() string {
 	return ""
 }
 
+type SetRecoveryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Policy        *RecoveryPolicy        `protobuf:"bytes,2,opt,name=policy,proto3" json:"policy,omitempty"` // replaces the present one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRecoveryRequest) Reset() {
+	*x = SetRecoveryRequest{}
+	mi := &file_fermata_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRecoveryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRecoveryRequest) ProtoMessage() {}
+
+func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
+func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *SetRecoveryRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *SetRecoveryRequest) GetPolicy() *RecoveryPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+// RecoveryPolicy corresponds to policies.recovery and policies.fence of a cluster specification, with
+// the same values and limits. Empty fields select the defaults.
+type RecoveryPolicy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mode          string                 `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"` // "never", "ask" or "auto"
+	Attempts      uint32                 `protobuf:"varint,2,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	BackOff       string                 `protobuf:"bytes,3,opt,name=back_off,json=backOff,proto3" json:"back_off,omitempty"` // such as "10s"
+	ResetAfter    string                 `protobuf:"bytes,4,opt,name=reset_after,json=resetAfter,proto3" json:"reset_after,omitempty"`
+	On            []string               `protobuf:"bytes,5,rep,name=on,proto3" json:"on,omitempty"`       // such as "node-lost"
+	Fence         string                 `protobuf:"bytes,6,opt,name=fence,proto3" json:"fence,omitempty"` // "auto", "isolate", "end" or "off"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryPolicy) Reset() {
+	*x = RecoveryPolicy{}
+	mi := &file_fermata_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryPolicy) ProtoMessage() {}
+
+func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
+func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RecoveryPolicy) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *RecoveryPolicy) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *RecoveryPolicy) GetBackOff() string {
+	if x != nil {
+		return x.BackOff
+	}
+	return ""
+}
+
+func (x *RecoveryPolicy) GetResetAfter() string {
+	if x != nil {
+		return x.ResetAfter
+	}
+	return ""
+}
+
+func (x *RecoveryPolicy) GetOn() []string {
+	if x != nil {
+		return x.On
+	}
+	return nil
+}
+
+func (x *RecoveryPolicy) GetFence() string {
+	if x != nil {
+		return x.Fence
+	}
+	return ""
+}
+
+// RecoveryStatus says what has become of a cluster's recovery policy.
+type RecoveryStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *RecoveryPolicy        `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	Fencing       Fencing                `protobuf:"varint,2,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`   // what the nodes of the present incarnation do; a new policy applies from the next one on
+	Phase         string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`                                // "ignored", "asked", "pending" or "abandoned"; empty: no failure is known
+	Failure       string                 `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`                            // what has failed
+	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the cluster has not been restarted
+	Attempts      uint32                 `protobuf:"varint,6,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // automatic restarts in a row
+	NextUnixNs    int64                  `protobuf:"varint,7,opt,name=next_unix_ns,json=nextUnixNs,proto3" json:"next_unix_ns,omitempty"` // when the next attempt is due; 0: none is
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryStatus) Reset() {
+	*x = RecoveryStatus{}
+	mi := &file_fermata_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryStatus) ProtoMessage() {}
+
+func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
+func (*RecoveryStatus) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *RecoveryStatus) GetFencing() Fencing {
+	if x != nil {
+		return x.Fencing
+	}
+	return Fencing_FENCING_OFF
+}
+
+func (x *RecoveryStatus) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *RecoveryStatus) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *RecoveryStatus) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *RecoveryStatus) GetAttempts() uint32 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
+func (x *RecoveryStatus) GetNextUnixNs() int64 {
+	if x != nil {
+		return x.NextUnixNs
+	}
+	return 0
+}
+
 type CheckpointRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1008,14 +1397,18 @@ type CheckpointRequest struct {
 	// dashes or underscores. If an answer was lost, the caller can repeat the request with the
 	// same ID. It then gets the checkpoint of the first request, and no second one is taken.
 	// Without an ID, each request takes a checkpoint.
-	RequestId     string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// finish_by_unix_ns is the time by which the checkpoint must be durable, by the coordinator's clock.
+	// If the cost model says that it will not be, the request fails with class deadline, and no round
+	// begins. A round that has begun is not aborted at that time. 0: no limit.
+	FinishByUnixNs int64 `protobuf:"varint,9,opt,name=finish_by_unix_ns,json=finishByUnixNs,proto3" json:"finish_by_unix_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +1420,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +1433,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -1099,6 +1492,13 @@ func (x *CheckpointRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *CheckpointRequest) GetFinishByUnixNs() int64 {
+	if x != nil {
+		return x.FinishByUnixNs
+	}
+	return 0
+}
+
 type CancelCheckpointRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1108,7 +1508,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1120,7 +1520,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1133,7 +1533,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -1151,7 +1551,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1563,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1576,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 type ListCheckpointsRequest struct {
@@ -1188,7 +1588,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1600,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1613,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -1232,7 +1632,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1644,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1657,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -1276,7 +1676,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1688,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1701,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -1320,7 +1720,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1332,7 +1732,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1345,7 +1745,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -1364,7 +1764,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1376,7 +1776,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1389,7 +1789,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -1408,7 +1808,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1420,7 +1820,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1433,7 +1833,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -1459,7 +1859,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1871,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1884,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -1551,7 +1951,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1963,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1976,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 type ListNodesReply struct {
@@ -1588,7 +1988,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +2000,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +2013,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -1632,7 +2032,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +2044,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,12 +2057,854 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetNodeRequest) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+type CordonNodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Cordoned      bool                   `protobuf:"varint,2,opt,name=cordoned,proto3" json:"cordoned,omitempty"`
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // at most 256 bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CordonNodeRequest) Reset() {
+	*x = CordonNodeRequest{}
+	mi := &file_fermata_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CordonNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CordonNodeRequest) ProtoMessage() {}
+
+func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
+func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *CordonNodeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CordonNodeRequest) GetCordoned() bool {
+	if x != nil {
+		return x.Cordoned
+	}
+	return false
+}
+
+func (x *CordonNodeRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type DrainNodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // for the cordon
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainNodeRequest) Reset() {
+	*x = DrainNodeRequest{}
+	mi := &file_fermata_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainNodeRequest) ProtoMessage() {}
+
+func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
+func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *DrainNodeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DrainNodeRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type DrainReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Clusters      []*DrainedCluster      `protobuf:"bytes,2,rep,name=clusters,proto3" json:"clusters,omitempty"` // all that had guests on the node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainReport) Reset() {
+	*x = DrainReport{}
+	mi := &file_fermata_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainReport) ProtoMessage() {}
+
+func (x *DrainReport) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
+func (*DrainReport) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *DrainReport) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *DrainReport) GetClusters() []*DrainedCluster {
+	if x != nil {
+		return x.Clusters
+	}
+	return nil
+}
+
+type DrainedCluster struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	CheckpointId  string                 `protobuf:"bytes,2,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // from which it was restarted on other nodes
+	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                               // why it was not moved; empty: it was
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainedCluster) Reset() {
+	*x = DrainedCluster{}
+	mi := &file_fermata_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainedCluster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainedCluster) ProtoMessage() {}
+
+func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
+func (*DrainedCluster) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *DrainedCluster) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DrainedCluster) GetCheckpointId() string {
+	if x != nil {
+		return x.CheckpointId
+	}
+	return ""
+}
+
+func (x *DrainedCluster) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type ForgetNodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetNodeRequest) Reset() {
+	*x = ForgetNodeRequest{}
+	mi := &file_fermata_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetNodeRequest) ProtoMessage() {}
+
+func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
+func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *ForgetNodeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ForgetNodeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetNodeReply) Reset() {
+	*x = ForgetNodeReply{}
+	mi := &file_fermata_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetNodeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetNodeReply) ProtoMessage() {}
+
+func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
+func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{33}
+}
+
+type ReadHistoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // only its entries; empty: all
+	Last          uint32                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`      // begin with the newest so many; 0: with the oldest
+	After         uint64                 `protobuf:"varint,3,opt,name=after,proto3" json:"after,omitempty"`    // only entries with a larger number
+	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`  // keep streaming new entries
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadHistoryRequest) Reset() {
+	*x = ReadHistoryRequest{}
+	mi := &file_fermata_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadHistoryRequest) ProtoMessage() {}
+
+func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
+func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ReadHistoryRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ReadHistoryRequest) GetLast() uint32 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *ReadHistoryRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *ReadHistoryRequest) GetFollow() bool {
+	if x != nil {
+		return x.Follow
+	}
+	return false
+}
+
+type ReadHistoryReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []*HistoryEntry        `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"` // at most 256
+	Newest        uint64                 `protobuf:"varint,2,opt,name=newest,proto3" json:"newest,omitempty"`  // number of the newest entry of all clusters; set when the caller has got all up to it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadHistoryReply) Reset() {
+	*x = ReadHistoryReply{}
+	mi := &file_fermata_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadHistoryReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadHistoryReply) ProtoMessage() {}
+
+func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
+func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ReadHistoryReply) GetNewest() uint64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
+}
+
+// HistoryEntry is something that has happened.
+type HistoryEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`               // grows with each entry
+	UnixNs        int64                  `protobuf:"varint,2,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"` // by the coordinator's clock
+	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`                    // such as "node-lost" or "checkpoint-done"
+	Cluster       string                 `protobuf:"bytes,4,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Node          string                 `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
+	Guest         string                 `protobuf:"bytes,6,opt,name=guest,proto3" json:"guest,omitempty"`
+	Text          string                 `protobuf:"bytes,7,opt,name=text,proto3" json:"text,omitempty"`
+	Operation     *Operation             `protobuf:"bytes,8,opt,name=operation,proto3" json:"operation,omitempty"` // that has ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryEntry) Reset() {
+	*x = HistoryEntry{}
+	mi := &file_fermata_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryEntry) ProtoMessage() {}
+
+func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
+func (*HistoryEntry) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *HistoryEntry) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *HistoryEntry) GetUnixNs() int64 {
+	if x != nil {
+		return x.UnixNs
+	}
+	return 0
+}
+
+func (x *HistoryEntry) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *HistoryEntry) GetOperation() *Operation {
+	if x != nil {
+		return x.Operation
+	}
+	return nil
+}
+
+// Operation is work that an operator has asked for, or that the coordinator does by itself.
+type Operation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // such as "checkpoint"
+	Cluster       string                 `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	By            string                 `protobuf:"bytes,5,opt,name=by,proto3" json:"by,omitempty"` // role and name in the caller's certificate, or "automatic"
+	BegunUnixNs   int64                  `protobuf:"varint,6,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"`
+	DurationUs    uint64                 `protobuf:"varint,7,opt,name=duration_us,json=durationUs,proto3" json:"duration_us,omitempty"` // so far, while it runs
+	State         OperationState         `protobuf:"varint,8,opt,name=state,proto3,enum=fermata.v1.OperationState" json:"state,omitempty"`
+	Text          string                 `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`                                      // its result, or the reason why it has failed
+	ErrorClass    string                 `protobuf:"bytes,10,opt,name=error_class,json=errorClass,proto3" json:"error_class,omitempty"`       // see protocol/fault; empty unless it has failed or was cancelled
+	CheckpointId  string                 `protobuf:"bytes,11,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // that it has taken, or restarted from
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Operation) Reset() {
+	*x = Operation{}
+	mi := &file_fermata_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Operation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Operation) ProtoMessage() {}
+
+func (x *Operation) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Operation.ProtoReflect.Descriptor instead.
+func (*Operation) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *Operation) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Operation) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Operation) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Operation) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Operation) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Operation) GetBegunUnixNs() int64 {
+	if x != nil {
+		return x.BegunUnixNs
+	}
+	return 0
+}
+
+func (x *Operation) GetDurationUs() uint64 {
+	if x != nil {
+		return x.DurationUs
+	}
+	return 0
+}
+
+func (x *Operation) GetState() OperationState {
+	if x != nil {
+		return x.State
+	}
+	return OperationState_OPERATION_STATE_UNSPECIFIED
+}
+
+func (x *Operation) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Operation) GetErrorClass() string {
+	if x != nil {
+		return x.ErrorClass
+	}
+	return ""
+}
+
+func (x *Operation) GetCheckpointId() string {
+	if x != nil {
+		return x.CheckpointId
+	}
+	return ""
+}
+
+type ListOperationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // empty: all
+	Last          uint32                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`      // of those that have ended, only the newest so many; 0 and at most: 1,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOperationsRequest) Reset() {
+	*x = ListOperationsRequest{}
+	mi := &file_fermata_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOperationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOperationsRequest) ProtoMessage() {}
+
+func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
+func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ListOperationsRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ListOperationsRequest) GetLast() uint32 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+type ListOperationsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Operations    []*Operation           `protobuf:"bytes,1,rep,name=operations,proto3" json:"operations,omitempty"` // in the order in which they have ended; running ones last
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOperationsReply) Reset() {
+	*x = ListOperationsReply{}
+	mi := &file_fermata_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOperationsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOperationsReply) ProtoMessage() {}
+
+func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
+func (*ListOperationsReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ListOperationsReply) GetOperations() []*Operation {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+type GetOperationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Wait          bool                   `protobuf:"varint,2,opt,name=wait,proto3" json:"wait,omitempty"` // answer when it has ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetOperationRequest) Reset() {
+	*x = GetOperationRequest{}
+	mi := &file_fermata_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetOperationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetOperationRequest) ProtoMessage() {}
+
+func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
+func (*GetOperationRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *GetOperationRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetOperationRequest) GetWait() bool {
+	if x != nil {
+		return x.Wait
+	}
+	return false
+}
+
+type CancelOperationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelOperationRequest) Reset() {
+	*x = CancelOperationRequest{}
+	mi := &file_fermata_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelOperationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelOperationRequest) ProtoMessage() {}
+
+func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
+func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *CancelOperationRequest) GetId() string {
+	if x != nil {
+		return x.Id
 	}
 	return ""
 }
@@ -1679,7 +2921,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +2933,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +2946,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -1745,7 +2987,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +2999,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +3012,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -1797,7 +3039,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +3051,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +3064,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -1850,7 +3092,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +3104,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +3117,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -1914,7 +3156,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1926,7 +3168,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1939,7 +3181,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -2008,6 +3250,7 @@ type Event struct {
 	//	*Event_Checkpoint
 	//	*Event_Restart
 	//	*Event_Verify
+	//	*Event_Drain
 	Result        isEvent_Result `protobuf_oneof:"result"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2015,7 +3258,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +3270,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +3283,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Event) GetStep() string {
@@ -2128,6 +3371,15 @@ func (x *Event) GetVerify() *VerifyReport {
 	return nil
 }
 
+func (x *Event) GetDrain() *DrainReport {
+	if x != nil {
+		if x, ok := x.Result.(*Event_Drain); ok {
+			return x.Drain
+		}
+	}
+	return nil
+}
+
 type isEvent_Result interface {
 	isEvent_Result()
 }
@@ -2148,6 +3400,10 @@ type Event_Verify struct {
 	Verify *VerifyReport `protobuf:"bytes,13,opt,name=verify,proto3,oneof"`
 }
 
+type Event_Drain struct {
+	Drain *DrainReport `protobuf:"bytes,14,opt,name=drain,proto3,oneof"`
+}
+
 func (*Event_Cluster) isEvent_Result() {}
 
 func (*Event_Checkpoint) isEvent_Result() {}
@@ -2155,6 +3411,8 @@ func (*Event_Checkpoint) isEvent_Result() {}
 func (*Event_Restart) isEvent_Result() {}
 
 func (*Event_Verify) isEvent_Result() {}
+
+func (*Event_Drain) isEvent_Result() {}
 
 type Cluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2168,14 +3426,16 @@ type Cluster struct {
 	Uplinks       []*UplinkStatus        `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`
 	// leftovers are guests of an earlier incarnation of the cluster that still exist on a node.
 	Leftovers     []*GuestStatus  `protobuf:"bytes,9,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
-	Schedule      *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"` // absent if the coordinator is too old to have schedules
+	Schedule      *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                                                           // absent if the coordinator is too old to have schedules
+	DesiredState  ClusterState    `protobuf:"varint,11,opt,name=desired_state,json=desiredState,proto3,enum=fermata.v1.ClusterState" json:"desired_state,omitempty"` // running or stopped: what the operator's latest command has asked for
+	Recovery      *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +3447,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +3460,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Cluster) GetName() string {
@@ -2273,6 +3533,20 @@ func (x *Cluster) GetSchedule() *ScheduleStatus {
 	return nil
 }
 
+func (x *Cluster) GetDesiredState() ClusterState {
+	if x != nil {
+		return x.DesiredState
+	}
+	return ClusterState_CLUSTER_STATE_UNSPECIFIED
+}
+
+func (x *Cluster) GetRecovery() *RecoveryStatus {
+	if x != nil {
+		return x.Recovery
+	}
+	return nil
+}
+
 type GuestStatus struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2288,13 +3562,14 @@ type GuestStatus struct {
 	Reason           string                 `protobuf:"bytes,11,opt,name=reason,proto3" json:"reason,omitempty"`                                                // why the guest has ended or is paused
 	EndedUnixNs      int64                  `protobuf:"varint,12,opt,name=ended_unix_ns,json=endedUnixNs,proto3" json:"ended_unix_ns,omitempty"`                // when the guest ended, by the clock of its node; 0: not ended, or unknown
 	DiskMissingBytes uint64                 `protobuf:"varint,13,opt,name=disk_missing_bytes,json=diskMissingBytes,proto3" json:"disk_missing_bytes,omitempty"` // data of lazy disks that the node has not copied yet
+	Ending           GuestEnding            `protobuf:"varint,14,opt,name=ending,proto3,enum=fermata.v1.GuestEnding" json:"ending,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +3581,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +3594,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -2413,6 +3688,13 @@ func (x *GuestStatus) GetDiskMissingBytes() uint64 {
 	return 0
 }
 
+func (x *GuestStatus) GetEnding() GuestEnding {
+	if x != nil {
+		return x.Ending
+	}
+	return GuestEnding_GUEST_ENDING_UNSPECIFIED
+}
+
 type NICStatus struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2433,7 +3715,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2445,7 +3727,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2458,7 +3740,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NICStatus) GetName() string {
@@ -2581,14 +3863,15 @@ type Checkpoint struct {
 	// off_fabric lists the guests with networks outside the fabric. Frames in flight on those
 	// networks are in no checkpoint, and nobody can count them.
 	OffFabric     []string `protobuf:"bytes,23,rep,name=off_fabric,json=offFabric,proto3" json:"off_fabric,omitempty"`
-	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"` // networks that are bridges of the nodes, so their frames are not recorded
+	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                    // networks that are bridges of the nodes, so their frames are not recorded
+	EstimateUs    uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2600,7 +3883,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +3896,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -2784,6 +4067,13 @@ func (x *Checkpoint) GetUnrecorded() []string {
 	return nil
 }
 
+func (x *Checkpoint) GetEstimateUs() uint64 {
+	if x != nil {
+		return x.EstimateUs
+	}
+	return 0
+}
+
 // GuestReport describes how one guest was captured in a checkpoint.
 type GuestReport struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -2849,7 +4139,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2861,7 +4151,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2874,7 +4164,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GuestReport) GetName() string {
@@ -3165,7 +4455,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3177,7 +4467,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3190,7 +4480,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DiskReport) GetName() string {
@@ -3252,14 +4542,15 @@ type RestartReport struct {
 	// memory blocks of its machine.
 	FirmwareReplaced []string `protobuf:"bytes,10,rep,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // guests that got the firmware of their nodes instead, each with the blocks
 	MemoryMissing    []string `protobuf:"bytes,11,rep,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // guests that may not survive a reboot, each with the blocks and what to do
-	Warnings         []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`                                         // problems with the repository that did not stop the restart
+	Warnings         []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`                                         // problems that did not stop the restart
+	LostWorkMs       uint64   `protobuf:"varint,13,opt,name=lost_work_ms,json=lostWorkMs,proto3" json:"lost_work_ms,omitempty"`                // of an automatic recovery: how long the guests had run beyond the checkpoint
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +4562,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +4575,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -3371,6 +4662,13 @@ func (x *RestartReport) GetWarnings() []string {
 	return nil
 }
 
+func (x *RestartReport) GetLostWorkMs() uint64 {
+	if x != nil {
+		return x.LostWorkMs
+	}
+	return 0
+}
+
 type Assignment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
@@ -3384,7 +4682,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3396,7 +4694,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3409,7 +4707,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -3463,7 +4761,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +4773,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +4786,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -3544,7 +4842,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3556,7 +4854,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3569,7 +4867,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Damage) GetObject() string {
@@ -3617,13 +4915,15 @@ type NodeInfo struct {
 	// features names parts of requests that the agent knows, and that older agents would ignore. The
 	// coordinator places a guest only on a node with the features that it needs.
 	Features      []string `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty"`
+	Cordon        string   `protobuf:"bytes,21,opt,name=cordon,proto3" json:"cordon,omitempty"`     // why no guests are placed on the node; empty: they may be. Only the coordinator sets it
+	Isolated      []string `protobuf:"bytes,22,rep,name=isolated,proto3" json:"isolated,omitempty"` // clusters whose guests the node has isolated, because its lease has expired
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3635,7 +4935,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3648,7 +4948,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -3791,6 +5091,20 @@ func (x *NodeInfo) GetFeatures() []string {
 	return nil
 }
 
+func (x *NodeInfo) GetCordon() string {
+	if x != nil {
+		return x.Cordon
+	}
+	return ""
+}
+
+func (x *NodeInfo) GetIsolated() []string {
+	if x != nil {
+		return x.Isolated
+	}
+	return nil
+}
+
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
 type QEMUSupport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3802,7 +5116,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +5128,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +5141,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -3857,7 +5171,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +5183,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +5196,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -3929,7 +5243,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3941,7 +5255,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3954,7 +5268,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -4025,7 +5339,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +5351,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +5364,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -4072,14 +5386,17 @@ type RegisterReply struct {
 	LeaseTtlMs uint64                 `protobuf:"varint,1,opt,name=lease_ttl_ms,json=leaseTtlMs,proto3" json:"lease_ttl_ms,omitempty"`
 	// superseded lists the clusters of which the node still has guests of an earlier incarnation.
 	// The agent ends those guests.
-	Superseded    []*SupersededIncarnation `protobuf:"bytes,2,rep,name=superseded,proto3" json:"superseded,omitempty"`
+	Superseded []*SupersededIncarnation `protobuf:"bytes,2,rep,name=superseded,proto3" json:"superseded,omitempty"`
+	// withheld lists the clusters that are being replaced, or have been. The reply does not renew the
+	// lease for their earlier incarnations.
+	Withheld      []*SupersededIncarnation `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +5408,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +5421,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -4117,6 +5434,13 @@ func (x *RegisterReply) GetLeaseTtlMs() uint64 {
 func (x *RegisterReply) GetSuperseded() []*SupersededIncarnation {
 	if x != nil {
 		return x.Superseded
+	}
+	return nil
+}
+
+func (x *RegisterReply) GetWithheld() []*SupersededIncarnation {
+	if x != nil {
+		return x.Withheld
 	}
 	return nil
 }
@@ -4134,7 +5458,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4146,7 +5470,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +5483,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -4197,7 +5521,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4209,7 +5533,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4222,7 +5546,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -4247,7 +5571,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4259,7 +5583,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4272,7 +5596,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -4296,13 +5620,14 @@ type GuestSpec struct {
 	GuestTool  bool   `protobuf:"varint,14,opt,name=guest_tool,json=guestTool,proto3" json:"guest_tool,omitempty"`    // the guest has a port for a program that registers excluded memory
 	// excluded_memory is never read by a checkpoint. The journals of agents use its JSON name.
 	ExcludedMemory []*MemoryRange `protobuf:"bytes,15,rep,name=excluded_memory,json=confidential,proto3" json:"excluded_memory,omitempty"`
+	WatchdogDevice bool           `protobuf:"varint,16,opt,name=watchdog_device,json=watchdogDevice,proto3" json:"watchdog_device,omitempty"` // the guest has a watchdog device, which ends it if it hangs
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4314,7 +5639,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4327,7 +5652,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -4435,6 +5760,13 @@ func (x *GuestSpec) GetExcludedMemory() []*MemoryRange {
 	return nil
 }
 
+func (x *GuestSpec) GetWatchdogDevice() bool {
+	if x != nil {
+		return x.WatchdogDevice
+	}
+	return false
+}
+
 // MemoryRange is a range of guest-physical memory that consists of whole pages of 4 KiB.
 type MemoryRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4446,7 +5778,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +5790,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +5803,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -4523,7 +5855,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4535,7 +5867,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4548,7 +5880,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -4657,7 +5989,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +6001,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +6014,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *NICSpec) GetName() string {
@@ -4734,7 +6066,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4746,7 +6078,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4759,7 +6091,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Peer) GetNode() string {
@@ -4794,7 +6126,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4806,7 +6138,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4819,7 +6151,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -4850,13 +6182,14 @@ type CreateGuestsRequest struct {
 	Packs         []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`     // packs that contain the images
 	Uplinks       []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"` // uplinks that this node opens
 	Disks         DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	Fencing       Fencing       `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4868,7 +6201,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4881,7 +6214,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -4947,6 +6280,13 @@ func (x *CreateGuestsRequest) GetDisks() DiskLoading {
 	return DiskLoading_DISK_LOADING_AUTO
 }
 
+func (x *CreateGuestsRequest) GetFencing() Fencing {
+	if x != nil {
+		return x.Fencing
+	}
+	return Fencing_FENCING_OFF
+}
+
 type CheckGuestsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Create *CreateGuestsRequest   `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`
@@ -4959,7 +6299,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4971,7 +6311,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4984,7 +6324,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -5012,7 +6352,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +6364,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +6377,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -5079,7 +6419,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5091,7 +6431,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5104,7 +6444,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -5176,7 +6516,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5188,7 +6528,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5201,7 +6541,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -5235,7 +6575,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5247,7 +6587,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5260,7 +6600,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -5286,7 +6626,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +6638,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +6651,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -5331,7 +6671,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5343,7 +6683,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5356,7 +6696,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -5382,7 +6722,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +6734,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +6747,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -5427,7 +6767,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5439,7 +6779,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5452,7 +6792,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -5477,7 +6817,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5489,7 +6829,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5502,7 +6842,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -5517,7 +6857,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5529,7 +6869,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5542,7 +6882,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -5583,7 +6923,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5595,7 +6935,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5608,7 +6948,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -5682,7 +7022,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +7034,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +7047,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 type CutRoundRequest struct {
@@ -5719,7 +7059,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5731,7 +7071,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5744,7 +7084,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -5762,7 +7102,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +7114,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +7127,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 type PersistRoundRequest struct {
@@ -5799,7 +7139,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5811,7 +7151,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5824,7 +7164,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -5845,7 +7185,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +7197,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +7210,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -5910,7 +7250,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +7262,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +7275,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -6005,7 +7345,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6017,7 +7357,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6030,7 +7370,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -6096,7 +7436,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +7448,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +7461,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -6173,7 +7513,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6185,7 +7525,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6198,7 +7538,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -6246,7 +7586,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6258,7 +7598,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6271,7 +7611,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -6296,7 +7636,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6308,7 +7648,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6321,7 +7661,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -6372,7 +7712,27 @@ const file_fermata_proto_rawDesc = "" +
 	"nextUnixNs\x12\x17\n" +
 	"\acost_ms\x18\x05 \x01(\x04R\x06costMs\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"\x94\x02\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\"b\n" +
+	"\x12SetRecoveryRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x122\n" +
+	"\x06policy\x18\x02 \x01(\v2\x1a.fermata.v1.RecoveryPolicyR\x06policy\"\xa2\x01\n" +
+	"\x0eRecoveryPolicy\x12\x12\n" +
+	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1a\n" +
+	"\battempts\x18\x02 \x01(\rR\battempts\x12\x19\n" +
+	"\bback_off\x18\x03 \x01(\tR\abackOff\x12\x1f\n" +
+	"\vreset_after\x18\x04 \x01(\tR\n" +
+	"resetAfter\x12\x0e\n" +
+	"\x02on\x18\x05 \x03(\tR\x02on\x12\x14\n" +
+	"\x05fence\x18\x06 \x01(\tR\x05fence\"\xf9\x01\n" +
+	"\x0eRecoveryStatus\x122\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1a.fermata.v1.RecoveryPolicyR\x06policy\x12-\n" +
+	"\afencing\x18\x02 \x01(\x0e2\x13.fermata.v1.FencingR\afencing\x12\x14\n" +
+	"\x05phase\x18\x03 \x01(\tR\x05phase\x12\x18\n" +
+	"\afailure\x18\x04 \x01(\tR\afailure\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1a\n" +
+	"\battempts\x18\x06 \x01(\rR\battempts\x12 \n" +
+	"\fnext_unix_ns\x18\a \x01(\x03R\n" +
+	"nextUnixNs\"\xbf\x02\n" +
 	"\x11CheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12)\n" +
@@ -6382,7 +7742,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05audit\x18\x06 \x01(\bR\x05audit\x12&\n" +
 	"\x03cut\x18\a \x01(\x0e2\x0f.fermata.v1.CutH\x00R\x03cut\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\b \x01(\tR\trequestIdB\x06\n" +
+	"request_id\x18\b \x01(\tR\trequestId\x12)\n" +
+	"\x11finish_by_unix_ns\x18\t \x01(\x03R\x0efinishByUnixNsB\x06\n" +
 	"\x04_cut\"3\n" +
 	"\x17CancelCheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"\x17\n" +
@@ -6417,7 +7778,68 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0eListNodesReply\x12*\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x14.fermata.v1.NodeInfoR\x05nodes\"$\n" +
 	"\x0eGetNodeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"p\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"[\n" +
+	"\x11CordonNodeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\">\n" +
+	"\x10DrainNodeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"Y\n" +
+	"\vDrainReport\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x126\n" +
+	"\bclusters\x18\x02 \x03(\v2\x1a.fermata.v1.DrainedClusterR\bclusters\"c\n" +
+	"\x0eDrainedCluster\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
+	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\"'\n" +
+	"\x11ForgetNodeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
+	"\x0fForgetNodeReply\"p\n" +
+	"\x12ReadHistoryRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x16\n" +
+	"\x06follow\x18\x04 \x01(\bR\x06follow\"^\n" +
+	"\x10ReadHistoryReply\x122\n" +
+	"\aentries\x18\x01 \x03(\v2\x18.fermata.v1.HistoryEntryR\aentries\x12\x16\n" +
+	"\x06newest\x18\x02 \x01(\x04R\x06newest\"\xe0\x01\n" +
+	"\fHistoryEntry\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x17\n" +
+	"\aunix_ns\x18\x02 \x01(\x03R\x06unixNs\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x18\n" +
+	"\acluster\x18\x04 \x01(\tR\acluster\x12\x12\n" +
+	"\x04node\x18\x05 \x01(\tR\x04node\x12\x14\n" +
+	"\x05guest\x18\x06 \x01(\tR\x05guest\x12\x12\n" +
+	"\x04text\x18\a \x01(\tR\x04text\x123\n" +
+	"\toperation\x18\b \x01(\v2\x15.fermata.v1.OperationR\toperation\"\xbe\x02\n" +
+	"\tOperation\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\acluster\x18\x03 \x01(\tR\acluster\x12\x12\n" +
+	"\x04node\x18\x04 \x01(\tR\x04node\x12\x0e\n" +
+	"\x02by\x18\x05 \x01(\tR\x02by\x12\"\n" +
+	"\rbegun_unix_ns\x18\x06 \x01(\x03R\vbegunUnixNs\x12\x1f\n" +
+	"\vduration_us\x18\a \x01(\x04R\n" +
+	"durationUs\x120\n" +
+	"\x05state\x18\b \x01(\x0e2\x1a.fermata.v1.OperationStateR\x05state\x12\x12\n" +
+	"\x04text\x18\t \x01(\tR\x04text\x12\x1f\n" +
+	"\verror_class\x18\n" +
+	" \x01(\tR\n" +
+	"errorClass\x12#\n" +
+	"\rcheckpoint_id\x18\v \x01(\tR\fcheckpointId\"E\n" +
+	"\x15ListOperationsRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\rR\x04last\"L\n" +
+	"\x13ListOperationsReply\x125\n" +
+	"\n" +
+	"operations\x18\x01 \x03(\v2\x15.fermata.v1.OperationR\n" +
+	"operations\"9\n" +
+	"\x13GetOperationRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04wait\x18\x02 \x01(\bR\x04wait\"(\n" +
+	"\x16CancelOperationRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"p\n" +
 	"\x0eConsoleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x16\n" +
@@ -6441,7 +7863,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03mac\x18\x04 \x01(\fR\x03mac\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04data\x18\x06 \x01(\fR\x04data\x12\x14\n" +
-	"\x05point\x18\a \x01(\bR\x05point\"\xf9\x02\n" +
+	"\x05point\x18\a \x01(\bR\x05point\"\xaa\x03\n" +
 	"\x05Event\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -6457,8 +7879,9 @@ const file_fermata_proto_rawDesc = "" +
 	"checkpoint\x18\v \x01(\v2\x16.fermata.v1.CheckpointH\x00R\n" +
 	"checkpoint\x125\n" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
-	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verifyB\b\n" +
-	"\x06result\"\x94\x03\n" +
+	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
+	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
+	"\x06result\"\x8b\x04\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -6470,7 +7893,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\auplinks\x18\b \x03(\v2\x18.fermata.v1.UplinkStatusR\auplinks\x125\n" +
 	"\tleftovers\x18\t \x03(\v2\x17.fermata.v1.GuestStatusR\tleftovers\x126\n" +
 	"\bschedule\x18\n" +
-	" \x01(\v2\x1a.fermata.v1.ScheduleStatusR\bschedule\"\x8d\x03\n" +
+	" \x01(\v2\x1a.fermata.v1.ScheduleStatusR\bschedule\x12=\n" +
+	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
+	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\"\xbe\x03\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -6485,7 +7910,8 @@ const file_fermata_proto_rawDesc = "" +
 	" \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\"\n" +
 	"\rended_unix_ns\x18\f \x01(\x03R\vendedUnixNs\x12,\n" +
-	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\"\xe0\x03\n" +
+	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\x12/\n" +
+	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\"\xe0\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -6505,7 +7931,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x93\x06\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x06\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -6538,7 +7964,9 @@ const file_fermata_proto_rawDesc = "" +
 	"off_fabric\x18\x17 \x03(\tR\toffFabric\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\x18 \x03(\tR\n" +
-	"unrecorded\"\xa1\n" +
+	"unrecorded\x12\x1f\n" +
+	"\vestimate_us\x18\x19 \x01(\x04R\n" +
+	"estimateUs\"\xa1\n" +
 	"\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -6597,7 +8025,7 @@ const file_fermata_proto_rawDesc = "" +
 	"data_bytes\x18\x03 \x01(\x04R\tdataBytes\x12\x14\n" +
 	"\x05image\x18\x04 \x01(\tR\x05image\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xb9\x03\n" +
+	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xdb\x03\n" +
 	"\rRestartReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x04plan\x18\x02 \x03(\v2\x16.fermata.v1.AssignmentR\x04plan\x12\x17\n" +
@@ -6612,7 +8040,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11firmware_replaced\x18\n" +
 	" \x03(\tR\x10firmwareReplaced\x12%\n" +
 	"\x0ememory_missing\x18\v \x03(\tR\rmemoryMissing\x12\x1a\n" +
-	"\bwarnings\x18\f \x03(\tR\bwarnings\"\x9d\x01\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\x12 \n" +
+	"\flost_work_ms\x18\r \x01(\x04R\n" +
+	"lostWorkMs\"\x9d\x01\n" +
 	"\n" +
 	"Assignment\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
@@ -6634,7 +8064,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xd4\x05\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x88\x06\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -6656,7 +8086,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12repository_problem\x18\x11 \x01(\tR\x11repositoryProblem\x12:\n" +
 	"\fqemu_support\x18\x12 \x01(\v2\x17.fermata.v1.QEMUSupportR\vqemuSupport\x12@\n" +
 	"\x1dcertificate_not_after_unix_ns\x18\x13 \x01(\x03R\x19certificateNotAfterUnixNs\x12\x1a\n" +
-	"\bfeatures\x18\x14 \x03(\tR\bfeatures\"Q\n" +
+	"\bfeatures\x18\x14 \x03(\tR\bfeatures\x12\x16\n" +
+	"\x06cordon\x18\x15 \x01(\tR\x06cordon\x12\x1a\n" +
+	"\bisolated\x18\x16 \x03(\tR\bisolated\"Q\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
@@ -6678,13 +8110,14 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"s\n" +
 	"\x0fRegisterRequest\x12(\n" +
 	"\x04node\x18\x01 \x01(\v2\x14.fermata.v1.NodeInfoR\x04node\x126\n" +
-	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\"t\n" +
+	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\"\xb3\x01\n" +
 	"\rRegisterReply\x12 \n" +
 	"\flease_ttl_ms\x18\x01 \x01(\x04R\n" +
 	"leaseTtlMs\x12A\n" +
 	"\n" +
 	"superseded\x18\x02 \x03(\v2!.fermata.v1.SupersededIncarnationR\n" +
-	"superseded\"}\n" +
+	"superseded\x12=\n" +
+	"\bwithheld\x18\x03 \x03(\v2!.fermata.v1.SupersededIncarnationR\bwithheld\"}\n" +
 	"\x15SupersededIncarnation\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12!\n" +
@@ -6692,7 +8125,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xcf\x03\n" +
+	"\x0fDescribeRequest\"\xf8\x03\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -6711,7 +8144,8 @@ const file_fermata_proto_rawDesc = "" +
 	"guestAgent\x12\x1d\n" +
 	"\n" +
 	"guest_tool\x18\x0e \x01(\bR\tguestTool\x12>\n" +
-	"\x0fexcluded_memory\x18\x0f \x03(\v2\x17.fermata.v1.MemoryRangeR\fconfidential\"9\n" +
+	"\x0fexcluded_memory\x18\x0f \x03(\v2\x17.fermata.v1.MemoryRangeR\fconfidential\x12'\n" +
+	"\x0fwatchdog_device\x18\x10 \x01(\bR\x0ewatchdogDevice\"9\n" +
 	"\vMemoryRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xee\x02\n" +
@@ -6744,7 +8178,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xe8\x02\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\x97\x03\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -6754,7 +8188,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06images\x18\x06 \x03(\v2\x16.fermata.v1.GuestImageR\x06images\x12\x14\n" +
 	"\x05packs\x18\a \x03(\tR\x05packs\x12,\n" +
 	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\x12-\n" +
-	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\"j\n" +
+	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12-\n" +
+	"\afencing\x18\n" +
+	" \x01(\x0e2\x13.fermata.v1.FencingR\afencing\"j\n" +
 	"\x12CheckGuestsRequest\x127\n" +
 	"\x06create\x18\x01 \x01(\v2\x1f.fermata.v1.CreateGuestsRequestR\x06create\x12\x1b\n" +
 	"\tread_data\x18\x02 \x01(\bR\breadData\"m\n" +
@@ -6860,14 +8296,24 @@ const file_fermata_proto_rawDesc = "" +
 	"\vDiskLoading\x12\x15\n" +
 	"\x11DISK_LOADING_AUTO\x10\x00\x12\x15\n" +
 	"\x11DISK_LOADING_LAZY\x10\x01\x12\x16\n" +
-	"\x12DISK_LOADING_EAGER\x10\x02*(\n" +
+	"\x12DISK_LOADING_EAGER\x10\x02*@\n" +
+	"\aFencing\x12\x0f\n" +
+	"\vFENCING_OFF\x10\x00\x12\x13\n" +
+	"\x0fFENCING_ISOLATE\x10\x01\x12\x0f\n" +
+	"\vFENCING_END\x10\x02*(\n" +
 	"\x03Cut\x12\x10\n" +
 	"\fCUT_COLOURED\x10\x00\x12\x0f\n" +
 	"\vCUT_BARRIER\x10\x01*R\n" +
 	"\vCaptureMode\x12\x15\n" +
 	"\x11CAPTURE_MODE_AUTO\x10\x00\x12\x15\n" +
 	"\x11CAPTURE_MODE_LIVE\x10\x01\x12\x15\n" +
-	"\x11CAPTURE_MODE_STOP\x10\x02*\xea\x01\n" +
+	"\x11CAPTURE_MODE_STOP\x10\x02*\xa3\x01\n" +
+	"\x0eOperationState\x12\x1f\n" +
+	"\x1bOPERATION_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17OPERATION_STATE_RUNNING\x10\x01\x12\x18\n" +
+	"\x14OPERATION_STATE_DONE\x10\x02\x12\x1a\n" +
+	"\x16OPERATION_STATE_FAILED\x10\x03\x12\x1d\n" +
+	"\x19OPERATION_STATE_CANCELLED\x10\x04*\xea\x01\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\x19CLUSTER_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CLUSTER_STATE_STOPPED\x10\x01\x12\x1a\n" +
@@ -6884,13 +8330,17 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13GUEST_STATE_RUNNING\x10\x02\x12\x16\n" +
 	"\x12GUEST_STATE_PAUSED\x10\x03\x12\x14\n" +
 	"\x10GUEST_STATE_DEAD\x10\x04\x12\x17\n" +
-	"\x13GUEST_STATE_UNKNOWN\x10\x05*g\n" +
+	"\x13GUEST_STATE_UNKNOWN\x10\x05*{\n" +
+	"\vGuestEnding\x12\x1c\n" +
+	"\x18GUEST_ENDING_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18GUEST_ENDING_POWERED_OFF\x10\x01\x12\x19\n" +
+	"\x15GUEST_ENDING_PANICKED\x10\x02\x12\x15\n" +
+	"\x11GUEST_ENDING_HUNG\x10\x03*g\n" +
 	"\aOutside\x12\x17\n" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xb5\n" +
-	"\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xca\x0f\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -6899,8 +8349,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\fStartCluster\x12\x1f.fermata.v1.StartClusterRequest\x1a\x11.fermata.v1.Event0\x01\x12B\n" +
 	"\vStopCluster\x12\x1e.fermata.v1.StopClusterRequest\x1a\x11.fermata.v1.Event0\x01\x12Q\n" +
 	"\rDeleteCluster\x12 .fermata.v1.DeleteClusterRequest\x1a\x1e.fermata.v1.DeleteClusterReply\x12B\n" +
-	"\vSetSchedule\x12\x1e.fermata.v1.SetScheduleRequest\x1a\x13.fermata.v1.Cluster\x12D\n" +
-	"\x0eTakeCheckpoint\x12\x1d.fermata.v1.CheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12Z\n" +
+	"\vSetSchedule\x12\x1e.fermata.v1.SetScheduleRequest\x1a\x13.fermata.v1.Cluster\x12B\n" +
+	"\vSetRecovery\x12\x1e.fermata.v1.SetRecoveryRequest\x1a\x13.fermata.v1.Cluster\x12D\n" +
+	"\x0eTakeCheckpoint\x12\x1d.fermata.v1.CheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12G\n" +
+	"\x0fBeginCheckpoint\x12\x1d.fermata.v1.CheckpointRequest\x1a\x15.fermata.v1.Operation\x12Z\n" +
 	"\x10CancelCheckpoint\x12#.fermata.v1.CancelCheckpointRequest\x1a!.fermata.v1.CancelCheckpointReply\x12W\n" +
 	"\x0fListCheckpoints\x12\".fermata.v1.ListCheckpointsRequest\x1a .fermata.v1.ListCheckpointsReply\x12I\n" +
 	"\rGetCheckpoint\x12 .fermata.v1.GetCheckpointRequest\x1a\x16.fermata.v1.Checkpoint\x12L\n" +
@@ -6909,6 +8361,15 @@ const file_fermata_proto_rawDesc = "" +
 	"\aRestart\x12\x1a.fermata.v1.RestartRequest\x1a\x11.fermata.v1.Event0\x01\x12E\n" +
 	"\tListNodes\x12\x1c.fermata.v1.ListNodesRequest\x1a\x1a.fermata.v1.ListNodesReply\x12;\n" +
 	"\aGetNode\x12\x1a.fermata.v1.GetNodeRequest\x1a\x14.fermata.v1.NodeInfo\x12A\n" +
+	"\n" +
+	"CordonNode\x12\x1d.fermata.v1.CordonNodeRequest\x1a\x14.fermata.v1.NodeInfo\x12>\n" +
+	"\tDrainNode\x12\x1c.fermata.v1.DrainNodeRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
+	"\n" +
+	"ForgetNode\x12\x1d.fermata.v1.ForgetNodeRequest\x1a\x1b.fermata.v1.ForgetNodeReply\x12M\n" +
+	"\vReadHistory\x12\x1e.fermata.v1.ReadHistoryRequest\x1a\x1c.fermata.v1.ReadHistoryReply0\x01\x12T\n" +
+	"\x0eListOperations\x12!.fermata.v1.ListOperationsRequest\x1a\x1f.fermata.v1.ListOperationsReply\x12F\n" +
+	"\fGetOperation\x12\x1f.fermata.v1.GetOperationRequest\x1a\x15.fermata.v1.Operation\x12L\n" +
+	"\x0fCancelOperation\x12\".fermata.v1.CancelOperationRequest\x1a\x15.fermata.v1.Operation\x12A\n" +
 	"\aConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12;\n" +
 	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x012N\n" +
 	"\bRegistry\x12B\n" +
@@ -6940,238 +8401,290 @@ func file_fermata_proto_rawDescGZIP() []byte {
 	return file_fermata_proto_rawDescData
 }
 
-var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
-	(Cut)(0),                        // 1: fermata.v1.Cut
-	(CaptureMode)(0),                // 2: fermata.v1.CaptureMode
-	(ClusterState)(0),               // 3: fermata.v1.ClusterState
-	(GuestState)(0),                 // 4: fermata.v1.GuestState
-	(Outside)(0),                    // 5: fermata.v1.Outside
-	(*CreateClusterRequest)(nil),    // 6: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 7: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 8: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 9: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 10: fermata.v1.StartClusterRequest
-	(*StopClusterRequest)(nil),      // 11: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 12: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 13: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 14: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 15: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 16: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 17: fermata.v1.ScheduleStatus
-	(*CheckpointRequest)(nil),       // 18: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 19: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 20: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 21: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 22: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 23: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 24: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 25: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 26: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 27: fermata.v1.RestartRequest
-	(*ListNodesRequest)(nil),        // 28: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 29: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 30: fermata.v1.GetNodeRequest
-	(*ConsoleRequest)(nil),          // 31: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 32: fermata.v1.ConsoleChunk
-	(*TraceRequest)(nil),            // 33: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 34: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 35: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 36: fermata.v1.Event
-	(*Cluster)(nil),                 // 37: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 38: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 39: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 40: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 41: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 42: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 43: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 44: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 45: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 46: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 47: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 48: fermata.v1.QEMUSupport
-	(*Uplink)(nil),                  // 49: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 50: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 51: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 52: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 53: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 54: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 55: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 56: fermata.v1.GuestSpec
-	(*MemoryRange)(nil),             // 57: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 58: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 59: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 60: fermata.v1.Peer
-	(*PeerCard)(nil),                // 61: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 62: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 63: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 64: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 65: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 66: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 67: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 68: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 69: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 70: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 71: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 72: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 73: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 74: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 75: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 76: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 77: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 78: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 79: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 80: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 81: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 82: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 83: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 84: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 85: fermata.v1.FinishRoundReply
-	nil,                             // 86: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 87: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 88: fermata.v1.NICStatus.DropsEntry
+	(Fencing)(0),                    // 1: fermata.v1.Fencing
+	(Cut)(0),                        // 2: fermata.v1.Cut
+	(CaptureMode)(0),                // 3: fermata.v1.CaptureMode
+	(OperationState)(0),             // 4: fermata.v1.OperationState
+	(ClusterState)(0),               // 5: fermata.v1.ClusterState
+	(GuestState)(0),                 // 6: fermata.v1.GuestState
+	(GuestEnding)(0),                // 7: fermata.v1.GuestEnding
+	(Outside)(0),                    // 8: fermata.v1.Outside
+	(*CreateClusterRequest)(nil),    // 9: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 10: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 11: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 12: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 13: fermata.v1.StartClusterRequest
+	(*StopClusterRequest)(nil),      // 14: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 15: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 16: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 17: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 18: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 19: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 20: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 21: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 22: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 23: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 24: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 25: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 26: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 27: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 28: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 29: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 30: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 31: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 32: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 33: fermata.v1.RestartRequest
+	(*ListNodesRequest)(nil),        // 34: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 35: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 36: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 37: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 38: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 39: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 40: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 41: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 42: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 43: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 44: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 45: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 46: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 47: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 48: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 49: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 50: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 51: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 52: fermata.v1.ConsoleChunk
+	(*TraceRequest)(nil),            // 53: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 54: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 55: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 56: fermata.v1.Event
+	(*Cluster)(nil),                 // 57: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 58: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 59: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 60: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 61: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 62: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 63: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 64: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 65: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 66: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 67: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 68: fermata.v1.QEMUSupport
+	(*Uplink)(nil),                  // 69: fermata.v1.Uplink
+	(*UplinkStatus)(nil),            // 70: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 71: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 72: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 73: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 74: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 75: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 76: fermata.v1.GuestSpec
+	(*MemoryRange)(nil),             // 77: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 78: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 79: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 80: fermata.v1.Peer
+	(*PeerCard)(nil),                // 81: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 82: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 83: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 84: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 85: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 86: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 87: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 88: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 89: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 90: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 91: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 92: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 93: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 94: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 95: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 96: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 97: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 98: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 99: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 100: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 101: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 102: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 103: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 104: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 105: fermata.v1.FinishRoundReply
+	nil,                             // 106: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 107: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 108: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	37,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	86,  // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	57,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	106, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	15,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	16,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	15,  // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	2,   // 6: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	1,   // 7: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	40,  // 8: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	87,  // 9: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,   // 10: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	47,  // 11: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	35,  // 12: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	37,  // 13: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	40,  // 14: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	43,  // 15: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	45,  // 16: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	3,   // 17: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	38,  // 18: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	50,  // 19: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	38,  // 20: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	17,  // 21: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	4,   // 22: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	39,  // 23: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	88,  // 24: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	41,  // 25: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	1,   // 26: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	42,  // 27: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	44,  // 28: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	42,  // 29: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	46,  // 30: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	38,  // 31: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	50,  // 32: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	48,  // 33: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	5,   // 34: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	49,  // 35: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	47,  // 36: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	54,  // 37: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	53,  // 38: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	54,  // 39: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	58,  // 40: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	59,  // 41: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	57,  // 42: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	83,  // 43: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	61,  // 44: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	54,  // 45: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	56,  // 46: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	60,  // 47: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	81,  // 48: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	49,  // 49: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 50: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	62,  // 51: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	66,  // 52: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	54,  // 53: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	54,  // 54: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	38,  // 55: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	54,  // 56: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	54,  // 57: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	73,  // 58: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	2,   // 59: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	1,   // 60: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	73,  // 61: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	73,  // 62: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	80,  // 63: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	81,  // 64: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	41,  // 65: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	83,  // 66: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	57,  // 67: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	82,  // 68: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	66,  // 69: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	73,  // 70: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	6,   // 71: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	7,   // 72: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	9,   // 73: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	10,  // 74: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	11,  // 75: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	12,  // 76: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	14,  // 77: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	18,  // 78: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	19,  // 79: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	21,  // 80: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	23,  // 81: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	24,  // 82: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	25,  // 83: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	27,  // 84: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	28,  // 85: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	30,  // 86: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	31,  // 87: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	33,  // 88: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	51,  // 89: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	55,  // 90: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	63,  // 91: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	62,  // 92: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	67,  // 93: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	69,  // 94: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	71,  // 95: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	31,  // 96: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	33,  // 97: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	74,  // 98: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	76,  // 99: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	78,  // 100: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	84,  // 101: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	37,  // 102: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	8,   // 103: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	37,  // 104: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	36,  // 105: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	36,  // 106: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	13,  // 107: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	37,  // 108: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	36,  // 109: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	20,  // 110: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	22,  // 111: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	40,  // 112: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	36,  // 113: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	26,  // 114: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	36,  // 115: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	29,  // 116: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	47,  // 117: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	32,  // 118: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	34,  // 119: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	52,  // 120: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	47,  // 121: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	64,  // 122: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	65,  // 123: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	68,  // 124: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	70,  // 125: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	72,  // 126: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	32,  // 127: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	34,  // 128: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	75,  // 129: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	77,  // 130: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	79,  // 131: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	85,  // 132: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	102, // [102:133] is the sub-list for method output_type
-	71,  // [71:102] is the sub-list for method input_type
-	71,  // [71:71] is the sub-list for extension type_name
-	71,  // [71:71] is the sub-list for extension extendee
-	0,   // [0:71] is the sub-list for field type_name
+	18,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	19,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	18,  // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	22,  // 6: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	22,  // 7: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	1,   // 8: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
+	3,   // 9: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 10: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	60,  // 11: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	107, // 12: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 13: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	67,  // 14: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	40,  // 15: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	45,  // 16: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	46,  // 17: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	4,   // 18: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	46,  // 19: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	55,  // 20: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	57,  // 21: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	60,  // 22: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	63,  // 23: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	65,  // 24: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	39,  // 25: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	5,   // 26: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	58,  // 27: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	70,  // 28: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	58,  // 29: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	20,  // 30: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	5,   // 31: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	23,  // 32: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	6,   // 33: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	59,  // 34: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	7,   // 35: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	108, // 36: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	61,  // 37: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	2,   // 38: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	62,  // 39: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	64,  // 40: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	62,  // 41: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	66,  // 42: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	58,  // 43: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	70,  // 44: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	68,  // 45: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	8,   // 46: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	69,  // 47: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	67,  // 48: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	74,  // 49: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	73,  // 50: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	73,  // 51: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	74,  // 52: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	78,  // 53: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	79,  // 54: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	77,  // 55: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	103, // 56: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	81,  // 57: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	74,  // 58: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	76,  // 59: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	80,  // 60: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	101, // 61: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	69,  // 62: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 63: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 64: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	82,  // 65: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	86,  // 66: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	74,  // 67: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	74,  // 68: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	58,  // 69: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	74,  // 70: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	74,  // 71: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	93,  // 72: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 73: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 74: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	93,  // 75: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	93,  // 76: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	100, // 77: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	101, // 78: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	61,  // 79: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	103, // 80: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	77,  // 81: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	102, // 82: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	86,  // 83: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	93,  // 84: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	9,   // 85: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	10,  // 86: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	12,  // 87: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	13,  // 88: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	14,  // 89: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	15,  // 90: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	17,  // 91: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	21,  // 92: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	24,  // 93: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	24,  // 94: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	25,  // 95: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	27,  // 96: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	29,  // 97: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	30,  // 98: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	31,  // 99: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	33,  // 100: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	34,  // 101: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	36,  // 102: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	37,  // 103: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	38,  // 104: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	41,  // 105: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	43,  // 106: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	47,  // 107: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	49,  // 108: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	50,  // 109: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	51,  // 110: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	53,  // 111: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	71,  // 112: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	75,  // 113: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	83,  // 114: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	82,  // 115: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	87,  // 116: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	89,  // 117: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	91,  // 118: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	51,  // 119: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	53,  // 120: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	94,  // 121: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	96,  // 122: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	98,  // 123: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	104, // 124: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	57,  // 125: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	11,  // 126: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	57,  // 127: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	56,  // 128: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	56,  // 129: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	16,  // 130: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	57,  // 131: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	57,  // 132: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	56,  // 133: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	46,  // 134: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	26,  // 135: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	28,  // 136: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	60,  // 137: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	56,  // 138: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	32,  // 139: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	56,  // 140: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	35,  // 141: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	67,  // 142: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	67,  // 143: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	56,  // 144: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	42,  // 145: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	44,  // 146: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	48,  // 147: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	46,  // 148: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	46,  // 149: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	52,  // 150: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	54,  // 151: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 152: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	67,  // 153: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	84,  // 154: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	85,  // 155: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	88,  // 156: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	90,  // 157: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	92,  // 158: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	52,  // 159: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	54,  // 160: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	95,  // 161: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	97,  // 162: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	99,  // 163: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	105, // 164: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	125, // [125:165] is the sub-list for method output_type
+	85,  // [85:125] is the sub-list for method input_type
+	85,  // [85:85] is the sub-list for extension type_name
+	85,  // [85:85] is the sub-list for extension extendee
+	0,   // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -7179,20 +8692,21 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[12].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[30].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[15].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[47].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
 		(*Event_Verify)(nil),
+		(*Event_Drain)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
-			NumEnums:      6,
-			NumMessages:   83,
+			NumEnums:      9,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -33,7 +33,9 @@ const (
 	Operator_StopCluster_FullMethodName      = "/fermata.v1.Operator/StopCluster"
 	Operator_DeleteCluster_FullMethodName    = "/fermata.v1.Operator/DeleteCluster"
 	Operator_SetSchedule_FullMethodName      = "/fermata.v1.Operator/SetSchedule"
+	Operator_SetRecovery_FullMethodName      = "/fermata.v1.Operator/SetRecovery"
 	Operator_TakeCheckpoint_FullMethodName   = "/fermata.v1.Operator/TakeCheckpoint"
+	Operator_BeginCheckpoint_FullMethodName  = "/fermata.v1.Operator/BeginCheckpoint"
 	Operator_CancelCheckpoint_FullMethodName = "/fermata.v1.Operator/CancelCheckpoint"
 	Operator_ListCheckpoints_FullMethodName  = "/fermata.v1.Operator/ListCheckpoints"
 	Operator_GetCheckpoint_FullMethodName    = "/fermata.v1.Operator/GetCheckpoint"
@@ -42,6 +44,13 @@ const (
 	Operator_Restart_FullMethodName          = "/fermata.v1.Operator/Restart"
 	Operator_ListNodes_FullMethodName        = "/fermata.v1.Operator/ListNodes"
 	Operator_GetNode_FullMethodName          = "/fermata.v1.Operator/GetNode"
+	Operator_CordonNode_FullMethodName       = "/fermata.v1.Operator/CordonNode"
+	Operator_DrainNode_FullMethodName        = "/fermata.v1.Operator/DrainNode"
+	Operator_ForgetNode_FullMethodName       = "/fermata.v1.Operator/ForgetNode"
+	Operator_ReadHistory_FullMethodName      = "/fermata.v1.Operator/ReadHistory"
+	Operator_ListOperations_FullMethodName   = "/fermata.v1.Operator/ListOperations"
+	Operator_GetOperation_FullMethodName     = "/fermata.v1.Operator/GetOperation"
+	Operator_CancelOperation_FullMethodName  = "/fermata.v1.Operator/CancelOperation"
 	Operator_Console_FullMethodName          = "/fermata.v1.Operator/Console"
 	Operator_Trace_FullMethodName            = "/fermata.v1.Operator/Trace"
 )
@@ -63,9 +72,14 @@ type OperatorClient interface {
 	// SetSchedule changes when the coordinator takes checkpoints of a cluster without a command,
 	// and which it keeps. The cluster may be in any state.
 	SetSchedule(ctx context.Context, in *SetScheduleRequest, opts ...grpc.CallOption) (*Cluster, error)
+	// SetRecovery changes what the coordinator does when guests of a cluster fail. The cluster may be
+	// in any state. Earlier recoveries no longer count as attempts.
+	SetRecovery(ctx context.Context, in *SetRecoveryRequest, opts ...grpc.CallOption) (*Cluster, error)
 	// TakeCheckpoint runs one round. If the caller cancels the call, the round aborts and the
 	// guests continue to run.
 	TakeCheckpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
+	// BeginCheckpoint returns as soon as the round has begun. The round continues without the caller.
+	BeginCheckpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (*Operation, error)
 	// CancelCheckpoint aborts the round of a running TakeCheckpoint, unless the round is
 	// committed already. TakeCheckpoint then returns the outcome. CancelCheckpoint fails with
 	// class not-found if no round is running.
@@ -80,6 +94,20 @@ type OperatorClient interface {
 	Restart(ctx context.Context, in *RestartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	ListNodes(ctx context.Context, in *ListNodesRequest, opts ...grpc.CallOption) (*ListNodesReply, error)
 	GetNode(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*NodeInfo, error)
+	// CordonNode sets whether guests may be placed on a node. Its guests keep running.
+	CordonNode(ctx context.Context, in *CordonNodeRequest, opts ...grpc.CallOption) (*NodeInfo, error)
+	// DrainNode cordons a node, and moves its clusters to other nodes, one after the other.
+	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
+	// ForgetNode removes a lost node until it registers again.
+	ForgetNode(ctx context.Context, in *ForgetNodeRequest, opts ...grpc.CallOption) (*ForgetNodeReply, error)
+	// ReadHistory streams entries of the history, oldest first.
+	ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error)
+	// ListOperations returns the operations that run, and those that the history still has.
+	ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsReply, error)
+	GetOperation(ctx context.Context, in *GetOperationRequest, opts ...grpc.CallOption) (*Operation, error)
+	// CancelOperation asks an operation to end, and returns it when it has ended. It may be too late:
+	// the operation then succeeds.
+	CancelOperation(ctx context.Context, in *CancelOperationRequest, opts ...grpc.CallOption) (*Operation, error)
 	// Console streams the output of a guest on its serial console.
 	Console(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error)
 	// Trace streams the frames that guests send into a network from now on, and their
@@ -183,6 +211,16 @@ func (c *operatorClient) SetSchedule(ctx context.Context, in *SetScheduleRequest
 	return out, nil
 }
 
+func (c *operatorClient) SetRecovery(ctx context.Context, in *SetRecoveryRequest, opts ...grpc.CallOption) (*Cluster, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Cluster)
+	err := c.cc.Invoke(ctx, Operator_SetRecovery_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorClient) TakeCheckpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[2], Operator_TakeCheckpoint_FullMethodName, cOpts...)
@@ -201,6 +239,16 @@ func (c *operatorClient) TakeCheckpoint(ctx context.Context, in *CheckpointReque
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TakeCheckpointClient = grpc.ServerStreamingClient[Event]
+
+func (c *operatorClient) BeginCheckpoint(ctx context.Context, in *CheckpointRequest, opts ...grpc.CallOption) (*Operation, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Operation)
+	err := c.cc.Invoke(ctx, Operator_BeginCheckpoint_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *operatorClient) CancelCheckpoint(ctx context.Context, in *CancelCheckpointRequest, opts ...grpc.CallOption) (*CancelCheckpointReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -300,9 +348,97 @@ func (c *operatorClient) GetNode(ctx context.Context, in *GetNodeRequest, opts .
 	return out, nil
 }
 
+func (c *operatorClient) CordonNode(ctx context.Context, in *CordonNodeRequest, opts ...grpc.CallOption) (*NodeInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(NodeInfo)
+	err := c.cc.Invoke(ctx, Operator_CordonNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_DrainNode_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DrainNodeRequest, Event]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_DrainNodeClient = grpc.ServerStreamingClient[Event]
+
+func (c *operatorClient) ForgetNode(ctx context.Context, in *ForgetNodeRequest, opts ...grpc.CallOption) (*ForgetNodeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ForgetNodeReply)
+	err := c.cc.Invoke(ctx, Operator_ForgetNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_ReadHistory_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadHistoryRequest, ReadHistoryReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_ReadHistoryClient = grpc.ServerStreamingClient[ReadHistoryReply]
+
+func (c *operatorClient) ListOperations(ctx context.Context, in *ListOperationsRequest, opts ...grpc.CallOption) (*ListOperationsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListOperationsReply)
+	err := c.cc.Invoke(ctx, Operator_ListOperations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) GetOperation(ctx context.Context, in *GetOperationRequest, opts ...grpc.CallOption) (*Operation, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Operation)
+	err := c.cc.Invoke(ctx, Operator_GetOperation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) CancelOperation(ctx context.Context, in *CancelOperationRequest, opts ...grpc.CallOption) (*Operation, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Operation)
+	err := c.cc.Invoke(ctx, Operator_CancelOperation_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorClient) Console(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_Console_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[7], Operator_Console_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -321,7 +457,7 @@ type Operator_ConsoleClient = grpc.ServerStreamingClient[ConsoleChunk]
 
 func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_Trace_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_Trace_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -355,9 +491,14 @@ type OperatorServer interface {
 	// SetSchedule changes when the coordinator takes checkpoints of a cluster without a command,
 	// and which it keeps. The cluster may be in any state.
 	SetSchedule(context.Context, *SetScheduleRequest) (*Cluster, error)
+	// SetRecovery changes what the coordinator does when guests of a cluster fail. The cluster may be
+	// in any state. Earlier recoveries no longer count as attempts.
+	SetRecovery(context.Context, *SetRecoveryRequest) (*Cluster, error)
 	// TakeCheckpoint runs one round. If the caller cancels the call, the round aborts and the
 	// guests continue to run.
 	TakeCheckpoint(*CheckpointRequest, grpc.ServerStreamingServer[Event]) error
+	// BeginCheckpoint returns as soon as the round has begun. The round continues without the caller.
+	BeginCheckpoint(context.Context, *CheckpointRequest) (*Operation, error)
 	// CancelCheckpoint aborts the round of a running TakeCheckpoint, unless the round is
 	// committed already. TakeCheckpoint then returns the outcome. CancelCheckpoint fails with
 	// class not-found if no round is running.
@@ -372,6 +513,20 @@ type OperatorServer interface {
 	Restart(*RestartRequest, grpc.ServerStreamingServer[Event]) error
 	ListNodes(context.Context, *ListNodesRequest) (*ListNodesReply, error)
 	GetNode(context.Context, *GetNodeRequest) (*NodeInfo, error)
+	// CordonNode sets whether guests may be placed on a node. Its guests keep running.
+	CordonNode(context.Context, *CordonNodeRequest) (*NodeInfo, error)
+	// DrainNode cordons a node, and moves its clusters to other nodes, one after the other.
+	DrainNode(*DrainNodeRequest, grpc.ServerStreamingServer[Event]) error
+	// ForgetNode removes a lost node until it registers again.
+	ForgetNode(context.Context, *ForgetNodeRequest) (*ForgetNodeReply, error)
+	// ReadHistory streams entries of the history, oldest first.
+	ReadHistory(*ReadHistoryRequest, grpc.ServerStreamingServer[ReadHistoryReply]) error
+	// ListOperations returns the operations that run, and those that the history still has.
+	ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsReply, error)
+	GetOperation(context.Context, *GetOperationRequest) (*Operation, error)
+	// CancelOperation asks an operation to end, and returns it when it has ended. It may be too late:
+	// the operation then succeeds.
+	CancelOperation(context.Context, *CancelOperationRequest) (*Operation, error)
 	// Console streams the output of a guest on its serial console.
 	Console(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error
 	// Trace streams the frames that guests send into a network from now on, and their
@@ -408,8 +563,14 @@ func (UnimplementedOperatorServer) DeleteCluster(context.Context, *DeleteCluster
 func (UnimplementedOperatorServer) SetSchedule(context.Context, *SetScheduleRequest) (*Cluster, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetSchedule not implemented")
 }
+func (UnimplementedOperatorServer) SetRecovery(context.Context, *SetRecoveryRequest) (*Cluster, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetRecovery not implemented")
+}
 func (UnimplementedOperatorServer) TakeCheckpoint(*CheckpointRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method TakeCheckpoint not implemented")
+}
+func (UnimplementedOperatorServer) BeginCheckpoint(context.Context, *CheckpointRequest) (*Operation, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginCheckpoint not implemented")
 }
 func (UnimplementedOperatorServer) CancelCheckpoint(context.Context, *CancelCheckpointRequest) (*CancelCheckpointReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelCheckpoint not implemented")
@@ -434,6 +595,27 @@ func (UnimplementedOperatorServer) ListNodes(context.Context, *ListNodesRequest)
 }
 func (UnimplementedOperatorServer) GetNode(context.Context, *GetNodeRequest) (*NodeInfo, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetNode not implemented")
+}
+func (UnimplementedOperatorServer) CordonNode(context.Context, *CordonNodeRequest) (*NodeInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method CordonNode not implemented")
+}
+func (UnimplementedOperatorServer) DrainNode(*DrainNodeRequest, grpc.ServerStreamingServer[Event]) error {
+	return status.Error(codes.Unimplemented, "method DrainNode not implemented")
+}
+func (UnimplementedOperatorServer) ForgetNode(context.Context, *ForgetNodeRequest) (*ForgetNodeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForgetNode not implemented")
+}
+func (UnimplementedOperatorServer) ReadHistory(*ReadHistoryRequest, grpc.ServerStreamingServer[ReadHistoryReply]) error {
+	return status.Error(codes.Unimplemented, "method ReadHistory not implemented")
+}
+func (UnimplementedOperatorServer) ListOperations(context.Context, *ListOperationsRequest) (*ListOperationsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListOperations not implemented")
+}
+func (UnimplementedOperatorServer) GetOperation(context.Context, *GetOperationRequest) (*Operation, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetOperation not implemented")
+}
+func (UnimplementedOperatorServer) CancelOperation(context.Context, *CancelOperationRequest) (*Operation, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelOperation not implemented")
 }
 func (UnimplementedOperatorServer) Console(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error {
 	return status.Error(codes.Unimplemented, "method Console not implemented")
@@ -574,6 +756,24 @@ func _Operator_SetSchedule_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_SetRecovery_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetRecoveryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).SetRecovery(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_SetRecovery_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).SetRecovery(ctx, req.(*SetRecoveryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operator_TakeCheckpoint_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(CheckpointRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -584,6 +784,24 @@ func _Operator_TakeCheckpoint_Handler(srv interface{}, stream grpc.ServerStream)
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TakeCheckpointServer = grpc.ServerStreamingServer[Event]
+
+func _Operator_BeginCheckpoint_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckpointRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).BeginCheckpoint(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_BeginCheckpoint_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).BeginCheckpoint(ctx, req.(*CheckpointRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Operator_CancelCheckpoint_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CancelCheckpointRequest)
@@ -715,6 +933,118 @@ func _Operator_GetNode_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_CordonNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CordonNodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).CordonNode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_CordonNode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).CordonNode(ctx, req.(*CordonNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_DrainNode_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DrainNodeRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).DrainNode(m, &grpc.GenericServerStream[DrainNodeRequest, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_DrainNodeServer = grpc.ServerStreamingServer[Event]
+
+func _Operator_ForgetNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForgetNodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ForgetNode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ForgetNode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ForgetNode(ctx, req.(*ForgetNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_ReadHistory_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ReadHistoryRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).ReadHistory(m, &grpc.GenericServerStream[ReadHistoryRequest, ReadHistoryReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_ReadHistoryServer = grpc.ServerStreamingServer[ReadHistoryReply]
+
+func _Operator_ListOperations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListOperationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ListOperations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ListOperations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ListOperations(ctx, req.(*ListOperationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_GetOperation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetOperationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).GetOperation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_GetOperation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).GetOperation(ctx, req.(*GetOperationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_CancelOperation_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelOperationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).CancelOperation(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_CancelOperation_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).CancelOperation(ctx, req.(*CancelOperationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operator_Console_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ConsoleRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -765,6 +1095,14 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Operator_SetSchedule_Handler,
 		},
 		{
+			MethodName: "SetRecovery",
+			Handler:    _Operator_SetRecovery_Handler,
+		},
+		{
+			MethodName: "BeginCheckpoint",
+			Handler:    _Operator_BeginCheckpoint_Handler,
+		},
+		{
 			MethodName: "CancelCheckpoint",
 			Handler:    _Operator_CancelCheckpoint_Handler,
 		},
@@ -787,6 +1125,26 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetNode",
 			Handler:    _Operator_GetNode_Handler,
+		},
+		{
+			MethodName: "CordonNode",
+			Handler:    _Operator_CordonNode_Handler,
+		},
+		{
+			MethodName: "ForgetNode",
+			Handler:    _Operator_ForgetNode_Handler,
+		},
+		{
+			MethodName: "ListOperations",
+			Handler:    _Operator_ListOperations_Handler,
+		},
+		{
+			MethodName: "GetOperation",
+			Handler:    _Operator_GetOperation_Handler,
+		},
+		{
+			MethodName: "CancelOperation",
+			Handler:    _Operator_CancelOperation_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
@@ -813,6 +1171,16 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Restart",
 			Handler:       _Operator_Restart_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DrainNode",
+			Handler:       _Operator_DrainNode_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ReadHistory",
+			Handler:       _Operator_ReadHistory_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -193,14 +193,22 @@ func (p *Process) HasExited() (reason string, ended bool) {
 	}
 }
 
+// Signal sends a signal to the process. It is no error if the process has ended.
+func (p *Process) Signal(sig unix.Signal) error {
+	err := descriptor.With(p.pidfd, func(fd int) error { return unix.PidfdSendSignal(fd, sig, nil, 0) })
+	if err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("send %s to process %d: %w", unix.SignalName(sig), p.pid, err)
+	}
+	return nil
+}
+
 // Kill sends SIGKILL to the process and returns when it has ended.
 func (p *Process) Kill(ctx context.Context) error {
 	if _, ended := p.HasExited(); ended {
 		return nil
 	}
-	err := descriptor.With(p.pidfd, func(fd int) error { return unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) })
-	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("kill process %d: %w", p.pid, err)
+	if err := p.Signal(unix.SIGKILL); err != nil {
+		return err
 	}
 	select {
 	case <-p.exited:

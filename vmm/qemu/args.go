@@ -75,6 +75,9 @@ func (c Config) arguments() []string {
 	for _, d := range c.devices() {
 		args = append(args, "-device", d)
 	}
+	if c.WatchdogDevice {
+		args = append(args, "-action", "watchdog=poweroff")
+	}
 	if c.Incoming {
 		args = append(args, "-incoming", "defer")
 	}
@@ -114,6 +117,9 @@ func (c Config) devices() []string {
 	}
 	if c.ToolPort != "" {
 		out = append(out, "virtserialport,bus=agent-bus.0,nr=2,chardev=tool,name="+c.ToolPort)
+	}
+	if c.WatchdogDevice {
+		out = append(out, fmt.Sprintf("i6300esb,id=watchdog0,bus=%s,addr=0x%x", bus, watchdogSlot))
 	}
 	if c.PanicDevice {
 		out = append(out, panicDevice)

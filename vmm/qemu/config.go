@@ -96,6 +96,9 @@ type Config struct {
 	// exits, and Machine.ExitReason gives the reason. A restored machine needs the device if
 	// the saved one had it: see Fingerprint.HasPanicDevice.
 	PanicDevice bool `json:"panic_device,omitempty"`
+	// WatchdogDevice adds a timer (Intel 6300ESB) that the guest can start. Unless the guest then resets it
+	// in time, QEMU exits. The timer stands still while the guest is paused.
+	WatchdogDevice bool `json:"watchdog_device,omitempty"`
 
 	// Dir holds the sockets, logs and temporary files of this machine. Launch creates it if
 	// it does not exist, but not its parent. Do not put it on a file system that can hang:

@@ -177,6 +177,9 @@ func (m *Machine) Exited() <-chan struct{} { return m.proc.Exited() }
 // while the process is alive.
 func (m *Machine) ExitReason() string { return m.monitor.ExitReason() }
 
+// Ending returns how the guest has ended. Call it only after Exited is closed.
+func (m *Machine) Ending() vmm.Ending { return m.monitor.Ending() }
+
 // Status implements vmm.Machine.
 func (m *Machine) Status(ctx context.Context) (vmm.Status, error) {
 	s, err := m.monitor.State(ctx)

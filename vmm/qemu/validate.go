@@ -30,8 +30,9 @@ const (
 	firstDiskSlot = 0x02
 	maxDisks      = 14
 	firstNICSlot  = firstDiskSlot + maxDisks
-	maxNICs       = 13
-	agentSlot     = firstNICSlot + maxNICs
+	maxNICs       = 12
+	watchdogSlot  = firstNICSlot + maxNICs
+	agentSlot     = watchdogSlot + 1
 
 	maxVCPUs = 255 // more would need an interrupt remapping unit, which the machine lacks
 )

@@ -28,6 +28,9 @@ var endings = map[string]string{
 	"host-qmp-system-reset": "it was reset through the monitor",
 }
 
+// kinds has the causes that are not vmm.Exited.
+var kinds = map[string]vmm.Ending{"guest-shutdown": vmm.PoweredOff, "guest-panic": vmm.Panicked}
+
 // eventReader reads the events of one connection to the monitor.
 type eventReader struct {
 	done chan struct{} // closed after the last event of the connection
@@ -50,34 +53,36 @@ func (m *Monitor) readEvents(client *qmp.Client) {
 
 // noteEvent records the reason if the event announces the guest's end.
 func (m *Monitor) noteEvent(event qmp.Event) {
+	var data struct {
+		Reason string `json:"reason"`
+		Action string `json:"action"`
+	}
+	readable := json.Unmarshal(event.Data, &data) == nil // if not, QEMU's exit status will have to do
 	var why string
-	switch event.Name {
-	case "SHUTDOWN":
-		var data struct {
-			Reason string `json:"reason"`
-		}
-		if err := json.Unmarshal(event.Data, &data); err != nil {
-			return // QEMU is ending, and its exit status will have to do as the reason
-		}
-		if why = endings[data.Reason]; why == "" {
+	var kind vmm.Ending
+	switch {
+	case event.Name == "SHUTDOWN" && readable:
+		if why, kind = endings[data.Reason], kinds[data.Reason]; why == "" {
 			why = "its QEMU ended: " + data.Reason
 		}
-	case "GUEST_PANICKED":
-		why = endings["guest-panic"]
+	case event.Name == "GUEST_PANICKED":
+		why, kind = endings["guest-panic"], vmm.Panicked
+	case event.Name == "WATCHDOG" && data.Action == "poweroff":
+		why, kind = "it hung, and its watchdog device has ended it", vmm.Hung
 	default:
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.ending == "" { // keep the first: a panic is reported before the shutdown that it causes
-		m.ending = why
+		m.ending, m.kind = why, kind
 	}
 }
 
 // reportedEnding returns the reason that the monitor has reported for the guest's end, or "".
 // It first waits for the last event of the newest connection, which breaks soon after the
 // process has ended.
-func (m *Monitor) reportedEnding() string {
+func (m *Monitor) reportedEnding() (why string, kind vmm.Ending) {
 	m.mu.Lock()
 	r := m.events
 	m.mu.Unlock()
@@ -89,7 +94,7 @@ func (m *Monitor) reportedEnding() string {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.ending
+	return m.ending, m.kind
 }
 
 // ExitReason returns the reason why the guest has ended, worded to follow its name. It is the
@@ -100,7 +105,7 @@ func (m *Monitor) ExitReason() string {
 	if !ended {
 		return ""
 	}
-	if reported := m.reportedEnding(); reported != "" {
+	if reported, _ := m.reportedEnding(); reported != "" {
 		return reported
 	}
 	reason = "its QEMU ended: " + reason
@@ -108,6 +113,14 @@ func (m *Monitor) ExitReason() string {
 		return reason + ": " + said
 	}
 	return reason
+}
+
+// Ending returns how the guest has ended.
+//
+// Preconditions: its process has ended.
+func (m *Monitor) Ending() vmm.Ending {
+	_, kind := m.reportedEnding()
+	return kind
 }
 
 // Gone returns the error for a call on a machine whose process has ended.

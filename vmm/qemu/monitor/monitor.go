@@ -40,6 +40,7 @@ type Monitor struct {
 	client   *qmp.Client  // guarded by mu; nil before the first use and after a connection has ended
 	events   *eventReader // guarded by mu; of the newest connection, nil before the first
 	ending   string       // guarded by mu; reason for the guest's end that the monitor has reported
+	kind     vmm.Ending   // guarded by mu; of that end
 	settled  bool         // guarded by mu; the machine is not waiting for a device state, and never will again
 	detached bool         // guarded by mu; never reset to false
 }

@@ -1,0 +1,11 @@
+package api
+
+// The entries of NodeInfo.Features. Each says which fields the agent knows.
+const (
+	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
+	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
+	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
+)
+
+// Features returns NodeInfo.Features for an agent of this version.
+func Features() []string { return []string{FeatureDiskKinds, FeatureFencing, FeatureWatchdogDevice} }
