@@ -31,7 +31,20 @@ etcd: # with a single coordinator, you can use "embedded: /var/lib/fermata/etcd"
 # writers: 32 # how many nodes may write checkpoints at the same time, for all clusters together; default: all nodes.
 #             # While a node waits for its turn, it keeps pages that its guests overwrite in memory (capture_mib in agent.yaml)
 
-node_lease_ttl: 10s # how long after its last message a node counts as alive
+node_lease_ttl: 10s # how long after its last message a node counts as alive; the same on all coordinators
+
+# fence: # cuts off a lost node before its fenced clusters are restarted; the name of the node is the last argument
+#   command: [/etc/fermata/power-off]
+#   timeout: 30s
+
+# verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
+
+# on_event: # commands that get an event as JSON on standard input; docs/automatic.md lists the kinds
+#   - events: [recovery-done, recovery-needed, crash-loop, recovery-abandoned, damage, checkpoint-failed]
+#     command: [/etc/fermata/mail-event, ops@example.org]
+#     timeout: 30s
+#   - events: [node-lost, node-back]
+#     command: [/etc/fermata/post-event, /etc/fermata/webhook.curl]
 
 timeouts: # if a step makes no progress for this long, the operation is aborted; guests keep running
   prepare: 1m

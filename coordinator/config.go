@@ -9,9 +9,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
 
+	"fermata/coordinator/history"
+	"fermata/coordinator/keeper"
+	"fermata/coordinator/site"
 	"fermata/coordinator/store"
 	"fermata/imageio/repository"
 	"fermata/protocol/address"
+	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 )
 
@@ -48,6 +52,14 @@ type Config struct {
 	// 10s.
 	NodeLeaseTTL time.Duration
 	Timeouts     Timeouts
+
+	// Verify says how the leader verifies the repository. Default: never.
+	Verify keeper.Verification
+	// OnEvent lists commands that the leader runs for entries of the history.
+	OnEvent []history.Hook
+	// FenceCommand cuts off the node whose name it gets as its last argument. It must succeed for each lost
+	// node of a fenced cluster before that is restarted. Default: nodes only fence themselves.
+	FenceCommand site.Command
 
 	// ShutdownGrace is how long calls in flight may take to end once Run's context has
 	// ended. Their rounds are aborted, and the guests keep running. Default 10s.
@@ -145,6 +157,12 @@ func (c *Config) Validate() error {
 	if c.ShutdownGrace < 0 {
 		errs = append(errs, fmt.Errorf("shutdown_grace: negative (%s)", c.ShutdownGrace))
 	}
-	errs = append(errs, c.Timeouts.validate())
+	errs = append(errs, c.Timeouts.validate(), fault.Wrap(fault.Invalid, c.Verify.Validate(), "verify"))
+	for i, hook := range c.OnEvent {
+		errs = append(errs, fault.Wrap(fault.Invalid, hook.Validate(), "on_event[%d]", i))
+	}
+	if len(c.FenceCommand.Args) > 0 || c.FenceCommand.Timeout != 0 {
+		errs = append(errs, fault.Wrap(fault.Invalid, c.FenceCommand.Validate(), "fence"))
+	}
 	return errors.Join(errs...)
 }

@@ -10,11 +10,11 @@
 //
 // A Coordinator is the process: it listens, takes part in the election, and wires the
 // packages below together. A term (package term) is the time during which it leads. During
-// a term, package operation changes clusters, package keeper takes their checkpoints without
-// a command, and package inventory keeps track of the nodes. Package status answers queries
-// on every coordinator, and package archive gives access to the repository. Decisions are
-// made by pure code: round.Lead in protocol/round, and the packages spec, placement and
-// schedule. The packages deploy and rounds call the nodes.
+// a term, package operation changes clusters, package keeper checkpoints and recovers them
+// without a command, package inventory keeps track of the nodes, and package history records
+// what happens. Package status answers queries on every coordinator, and package archive gives
+// access to the repository. Decisions are made by pure code: round.Lead in protocol/round, and
+// the packages spec, placement, schedule and recovery. The packages deploy and rounds call the nodes.
 //
 // Invariants:
 //
@@ -43,8 +43,10 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/keeper"
+	"fermata/coordinator/nodeadmin"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/rounds"
@@ -88,6 +90,8 @@ type leadership struct {
 	nodes      *inventory.Registry
 	operations *operation.Runner
 	keeper     *keeper.Keeper
+	history    *history.History
+	admin      nodeadmin.Admin
 }
 
 // New checks cfg and returns a coordinator. Nothing is opened before Run.
@@ -257,12 +261,15 @@ func (c *Coordinator) serve(ctx context.Context, listeners []net.Listener, depos
 			l.keeper.Close()
 		}
 		server.GracefulStop()
+		if l != nil {
+			_ = l.history.Flush(l.term.Context()) // the term ends when the time is up
+		}
 		return nil
 	})
 	return g.Wait()
 }
 
-// serverOptions returns options that end every call when calls ends.
+// serverOptions returns options that end every call of an operator when calls ends.
 func (c *Coordinator) serverOptions(calls context.Context) []grpc.ServerOption {
 	opts := []grpc.ServerOption{
 		grpc.WaitForHandlers(true),
@@ -274,7 +281,10 @@ func (c *Coordinator) serverOptions(calls context.Context) []grpc.ServerOption {
 		opts = append(opts, c.cfg.Identity.ServerOptions(identity.ServiceRules())...)
 	}
 	return append(opts,
-		grpc.ChainUnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		grpc.ChainUnaryInterceptor(func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+			if info.FullMethod == api.Registry_Register_FullMethodName {
+				return handler(ctx, req) // nodes must keep their leases while this coordinator finishes its work
+			}
 			ctx, cancel := joined(ctx, calls)
 			defer cancel()
 			reply, err := handler(ctx, req)
@@ -319,23 +329,11 @@ func (c *Coordinator) lead(ctx context.Context, f store.Fence) error {
 		return err
 	}
 	t := term.New(termCtx, c.store, f)
-	nodes := inventory.New(inventory.Config{
-		Term: t, Store: c.store, Deployer: c.deployer, LeaseTTL: c.cfg.NodeLeaseTTL, Logger: c.log,
-	})
-	operations := operation.New(operation.Config{
-		Term: t, Store: c.store, Nodes: nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
-		LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
-	})
-	keep := keeper.New(keeper.Config{Term: t, Store: c.store, Operations: operations, Clock: c.cfg.Clock, Logger: c.log})
 	c.log.Info("this coordinator leads", "fence", f.Token, "store", fmt.Sprintf("%x", f.Store))
 	t.Go(func() { t.Maintain(c.log) })
-	t.Go(nodes.Watch)
-	if err = failpoint.Inject(termCtx, failpoint.CoordinatorAfterElection); err == nil {
-		err = operations.Adopt(termCtx)
-	}
+	l, err := c.takeOver(t, drive)
 	if err == nil {
-		keep.Begin()
-		c.setLeadership(&leadership{term: t, nodes: nodes, operations: operations, keeper: keep})
+		c.setLeadership(l)
 		<-ctx.Done()
 		c.setLeadership(nil)
 	}
@@ -347,6 +345,39 @@ func (c *Coordinator) lead(ctx context.Context, f store.Fence) error {
 		return fmt.Errorf("take over: %w", err)
 	}
 	return nil
+}
+
+// takeOver makes the parts of a term, and continues the work of the previous leader.
+func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadership, err error) {
+	ctx, l := t.Context(), &leadership{term: t}
+	if l.history, err = history.Open(ctx, history.Config{Term: t, Store: c.store, Hooks: c.cfg.OnEvent, Logger: c.log}); err != nil {
+		return nil, err
+	}
+	l.history.Record(&api.HistoryEntry{Kind: history.LeaderElected, Text: "the coordinator at " + c.advertised() + " leads"})
+	l.nodes = inventory.New(inventory.Config{
+		Term: t, Store: c.store, Deployer: c.deployer, History: l.history, LeaseTTL: c.cfg.NodeLeaseTTL, Logger: c.log,
+	})
+	l.operations = operation.New(operation.Config{
+		Term: t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
+		History: l.history, FenceCommand: c.cfg.FenceCommand, LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
+	})
+	l.keeper = keeper.New(keeper.Config{
+		Term: t, Store: c.store, Operations: l.operations, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
+	})
+	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
+	if err := l.nodes.Inherit(ctx); err != nil {
+		return nil, err
+	}
+	t.Go(l.nodes.Watch)
+	if err := failpoint.Inject(ctx, failpoint.CoordinatorAfterElection); err != nil {
+		return nil, err
+	}
+	if err := l.operations.Adopt(ctx); err != nil {
+		return nil, err
+	}
+	l.keeper.Begin()
+	l.keeper.Verify(c.cfg.Verify, c.archive)
+	return l, nil
 }
 
 func (c *Coordinator) setLeadership(l *leadership) {

@@ -55,8 +55,10 @@ type rig struct {
 	disk     *coordinatortest.Disk
 	timeouts coordinator.Timeouts
 	leaseTTL time.Duration
-	grace    time.Duration   // for calls in flight when a coordinator stops
-	clock    clockwork.Clock // for the schedule of checkpoints; nil: the system's
+	grace    time.Duration             // for calls in flight when a coordinator stops
+	clock    clockwork.Clock           // for the schedule of checkpoints; nil: the system's
+	change   func(*coordinator.Config) // changes the configuration of each coordinator; may be nil
+	cut      map[string]func()         // stops each agent; its guests remain
 }
 
 // quick returns timeouts for tests with hanging nodes. They are short, but long enough for
@@ -91,7 +93,7 @@ func newLoneRig(t *testing.T, nodes ...string) *rig {
 			t.Error(err)
 		}
 	})
-	l := &rig{t: t, dir: dir, disk: &coordinatortest.Disk{}, leaseTTL: 10 * time.Second, grace: time.Second, agents: map[string]*coordinatortest.Agent{}}
+	l := &rig{t: t, dir: dir, disk: &coordinatortest.Disk{}, leaseTTL: 10 * time.Second, grace: time.Second, agents: map[string]*coordinatortest.Agent{}, cut: map[string]func(){}}
 	if l.repo, err = repository.Create(t.Context(), l.repoConfig()); err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +143,7 @@ func (l *rig) addAgent(name string) {
 		l.t.Fatal(err)
 	}
 	l.agents[name] = a
-	run(l.t, "agent "+name, a.Run)
+	l.cut[name] = run(l.t, "agent "+name, a.Run)
 	l.t.Cleanup(func() {
 		for _, text := range a.Broken() {
 			l.t.Errorf("the coordinator broke a promise to %s: %s", name, text)
@@ -181,12 +183,16 @@ type client struct {
 // coordinator does.
 func (l *rig) start(i int) *client {
 	l.t.Helper()
-	c, err := coordinator.New(coordinator.Config{
+	cfg := coordinator.Config{
 		Listen: []string{l.address(i)}, Plaintext: true,
 		State:      &coordinator.State{Store: l.state, Elector: coordinatortest.Candidate{Election: l.election, Address: l.address(i)}},
 		Repository: l.repoConfig(), Timeouts: l.timeouts, NodeLeaseTTL: l.leaseTTL, Clock: l.clock,
 		ShutdownGrace: l.grace, Logger: l.logger().Named(fmt.Sprintf("c%d", i)),
-	})
+	}
+	if l.change != nil {
+		l.change(&cfg)
+	}
+	c, err := coordinator.New(cfg)
 	if err != nil {
 		l.t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
@@ -24,11 +25,14 @@ const (
 const MaxLabelBytes = 256
 
 // CheckLabel returns an error unless label is valid as the label of a checkpoint.
-func CheckLabel(label string) error {
-	if n := len(label); n > MaxLabelBytes {
-		return fault.New(fault.Invalid, "label: %d bytes, at most %d", n, MaxLabelBytes)
+func CheckLabel(label string) error { return checkText("label", label) }
+
+// checkText refuses free text of an operator that is too long, or cannot be shown.
+func checkText(what, s string) error {
+	if n := len(s); n > MaxLabelBytes {
+		return fault.New(fault.Invalid, "%s: %d bytes, at most %d", what, n, MaxLabelBytes)
 	}
-	return fault.Wrap(fault.Invalid, text.Check(label), "label")
+	return fault.Wrap(fault.Invalid, text.Check(s), "%s", what)
 }
 
 // maxRequestID is the maximum length of a request ID, which becomes part of an operation
@@ -139,14 +143,38 @@ func (s *operatorServer) SetSchedule(ctx context.Context, req *api.SetScheduleRe
 	})
 }
 
-func (s *operatorServer) TakeCheckpoint(req *api.CheckpointRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+func (s *operatorServer) SetRecovery(ctx context.Context, req *api.SetRecoveryRequest) (*api.Cluster, error) {
+	policies, err := spec.RecoveryOf(req.GetPolicy())
+	if err := errors.Join(store.CheckName("cluster", req.GetCluster()), err); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Cluster, error) {
+		defer l.keeper.Look(req.GetCluster())
+		return l.operations.SetRecovery(ctx, req.GetCluster(), policies)
+	})
+}
+
+func checkCheckpoint(req *api.CheckpointRequest) error {
 	if err := store.CheckName("cluster", req.GetCluster()); err != nil {
 		return err
 	}
-	if err := errors.Join(CheckLabel(req.GetLabel()), checkRequestID(req.GetRequestId())); err != nil {
+	return errors.Join(CheckLabel(req.GetLabel()), checkRequestID(req.GetRequestId()))
+}
+
+func (s *operatorServer) TakeCheckpoint(req *api.CheckpointRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+	if err := checkCheckpoint(req); err != nil {
 		return err
 	}
 	return ledEvents(stream, s.c, req, (*operation.Runner).Checkpoint)
+}
+
+func (s *operatorServer) BeginCheckpoint(ctx context.Context, req *api.CheckpointRequest) (*api.Operation, error) {
+	if err := checkCheckpoint(req); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Operation, error) {
+		return l.operations.BeginCheckpoint(ctx, req)
+	})
 }
 
 func (s *operatorServer) CancelCheckpoint(ctx context.Context, req *api.CancelCheckpointRequest) (*api.CancelCheckpointReply, error) {
@@ -217,6 +245,105 @@ func (s *operatorServer) GetNode(ctx context.Context, req *api.GetNodeRequest) (
 		return nil, err
 	}
 	return s.c.status.Node(ctx, req.GetName())
+}
+
+func (s *operatorServer) CordonNode(ctx context.Context, req *api.CordonNodeRequest) (*api.NodeInfo, error) {
+	name := req.GetName()
+	if err := errors.Join(store.CheckName("node", name), checkText("reason", req.GetReason())); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (_ *api.NodeInfo, err error) {
+		if req.GetCordoned() {
+			err = l.admin.Cordon(ctx, name, req.GetReason())
+		} else {
+			err = l.admin.Uncordon(ctx, name)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return inventory.Lookup(ctx, s.c.store, name)
+	})
+}
+
+func (s *operatorServer) DrainNode(req *api.DrainNodeRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+	if err := errors.Join(store.CheckName("node", req.GetName()), checkText("reason", req.GetReason())); err != nil {
+		return err
+	}
+	return sendEvents(stream, func(ctx context.Context, p operation.Progress) (*api.Event, error) {
+		return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Event, error) { return l.admin.Drain(ctx, req, p) })
+	})
+}
+
+func (s *operatorServer) ForgetNode(ctx context.Context, req *api.ForgetNodeRequest) (*api.ForgetNodeReply, error) {
+	if err := store.CheckName("node", req.GetName()); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.ForgetNodeReply, error) {
+		return &api.ForgetNodeReply{}, l.admin.Forget(ctx, req.GetName())
+	})
+}
+
+func (s *operatorServer) ReadHistory(req *api.ReadHistoryRequest, stream grpc.ServerStreamingServer[api.ReadHistoryReply]) error {
+	if err := s.checkInHistory(stream.Context(), req.GetCluster()); err != nil {
+		return err
+	}
+	// This is no work of the term: a caller that does not read must not keep the term from ending.
+	l, err := s.c.leading(stream.Context())
+	if err != nil {
+		return err
+	}
+	return l.history.Read(stream.Context(), req, stream.Send)
+}
+
+// checkInHistory refuses the name of a cluster that neither exists nor appears in the history, because it is
+// probably misspelled. An empty name stands for all clusters.
+func (s *operatorServer) checkInHistory(ctx context.Context, cluster string) error {
+	if cluster == "" {
+		return nil
+	}
+	if err := store.CheckName("cluster", cluster); err != nil {
+		return err
+	}
+	_, missing := s.c.store.Cluster(ctx, cluster)
+	if !errors.Is(missing, store.ErrNotFound) {
+		return nil
+	}
+	found, err := led(ctx, s.c, func(ctx context.Context, l *leadership) ([]*api.HistoryEntry, error) {
+		return l.history.Entries(ctx, func(e *api.HistoryEntry) bool { return e.GetCluster() == cluster })
+	})
+	if err == nil && len(found) == 0 {
+		return missing
+	}
+	return err
+}
+
+func (s *operatorServer) ListOperations(ctx context.Context, req *api.ListOperationsRequest) (*api.ListOperationsReply, error) {
+	if err := s.checkInHistory(ctx, req.GetCluster()); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.ListOperationsReply, error) {
+		all, err := l.history.Operations(ctx, req.GetCluster(), int(req.GetLast()))
+		return &api.ListOperationsReply{Operations: all}, err
+	})
+}
+
+func (s *operatorServer) GetOperation(ctx context.Context, req *api.GetOperationRequest) (*api.Operation, error) {
+	if err := store.CheckName("operation", req.GetId()); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Operation, error) {
+		return l.history.Operation(ctx, req.GetId(), req.GetWait())
+	})
+}
+
+func (s *operatorServer) CancelOperation(ctx context.Context, req *api.CancelOperationRequest) (*api.Operation, error) {
+	if err := store.CheckName("operation", req.GetId()); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Operation, error) {
+		l.history.Cancel(func(op *api.Operation) bool { return op.GetId() == req.GetId() })
+		return l.history.Operation(ctx, req.GetId(), true)
+	})
 }
 
 func (s *operatorServer) Console(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {

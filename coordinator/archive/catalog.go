@@ -217,6 +217,12 @@ func (a *Archive) Verify(ctx context.Context, cluster string, epoch uint64, prog
 	return out, nil
 }
 
+// Scrub checks all checkpoints and base images, and reads one of so many parts of their packs. It records the
+// damage that it finds.
+func (a *Archive) Scrub(ctx context.Context, part, parts int) (scrub.CheckReport, error) {
+	return scrub.Check(ctx, a.storage(ctx), scrub.CheckOptions{ReadData: true, Part: part, Parts: parts})
+}
+
 // ConfirmDamage verifies a checkpoint that a reader has reported as damaged, unless its damage
 // is already known. The verification records what it finds. The report alone is not enough,
 // because the fault may lie with the reader's machine.

@@ -50,16 +50,17 @@ type Agent struct {
 	repo *repository.Repository
 
 	mu          sync.Mutex
-	address     string              // guarded by mu
-	incarnation int                 // guarded by mu
-	clusters    map[string]*cluster // guarded by mu
-	faults      map[Call][]Fault    // guarded by mu
-	calls       []Call              // in order of arrival; guarded by mu
-	broken      []string            // promises that the caller broke; guarded by mu
-	ahead       time.Duration       // how far the node's clock is ahead; guarded by mu
-	uncopied    uint64              // bytes that the disks of each guest lack; guarded by mu
-	replaced    string              // firmware that images lack; guarded by mu
-	missing     string              // other memory that images lack; guarded by mu
+	address     string                       // guarded by mu
+	incarnation int                          // guarded by mu
+	clusters    map[string]*cluster          // guarded by mu
+	faults      map[Call][]Fault             // guarded by mu
+	calls       []Call                       // in order of arrival; guarded by mu
+	broken      []string                     // promises that the caller broke; guarded by mu
+	ahead       time.Duration                // how far the node's clock is ahead; guarded by mu
+	uncopied    uint64                       // bytes that the disks of each guest lack; guarded by mu
+	withheld    []*api.SupersededIncarnation // by the latest registration; guarded by mu
+	replaced    string                       // firmware that images lack; guarded by mu
+	missing     string                       // other memory that images lack; guarded by mu
 }
 
 // cluster is the agent's state of one cluster.
@@ -68,8 +69,9 @@ type cluster struct {
 	token    round.Token // counts the fences, so that those of different stores can be compared
 	retired  []uint64
 	epoch    uint64 // of the current incarnation
-	released bool   // the guests run, and frames reach them
-	clocked  bool   // the guests run behind closed gates after their clocks were set
+	fencing  api.Fencing
+	released bool // the guests run, and frames reach them
+	clocked  bool // the guests run behind closed gates after their clocks were set
 	guests   map[string]*guest
 	peers    []*api.Peer
 	member   *member // nil: there are no guests
@@ -90,6 +92,7 @@ type guest struct {
 	spec     *api.GuestSpec
 	memory   []byte
 	ended    string // why the guest ended by itself; empty: it did not
+	ending   api.GuestEnding
 	stalled  string // why the guest stands still; empty: it does not
 	frames   uint64 // frames in flight at the next cut
 	injected uint64
@@ -169,7 +172,7 @@ func (a *Agent) register(ctx context.Context) error {
 		reply, err := api.NewRegistryClient(conns[next]).Register(ctx, &api.RegisterRequest{Node: a.info(), NewestFences: a.newestFences()})
 		if err == nil {
 			wait = time.Duration(reply.GetLeaseTtlMs()) * time.Millisecond / 3
-			a.endSuperseded(reply.GetSuperseded())
+			a.endSuperseded(reply)
 		} else {
 			next = (next + 1) % len(conns)
 		}
@@ -200,10 +203,11 @@ func (a *Agent) newestFences() []*api.Fence {
 }
 
 // endSuperseded ends guests of earlier incarnations, as ordered by the coordinator.
-func (a *Agent) endSuperseded(orders []*api.SupersededIncarnation) {
+func (a *Agent) endSuperseded(reply *api.RegisterReply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, o := range orders {
+	a.withheld = reply.GetWithheld()
+	for _, o := range reply.GetSuperseded() {
 		c, err := a.admit(o.GetCluster(), o.GetFence())
 		if err == nil && c.epoch < o.GetBeforeEpoch() {
 			c.destroy()
@@ -248,9 +252,26 @@ var endedAt = time.Date(2026, 12, 1, 12, 3, 51, 0, time.UTC)
 
 // End makes a guest end by itself for the reason why.
 func (a *Agent) End(name, guest, why string) {
+	a.EndAs(name, guest, why, api.GuestEnding_GUEST_ENDING_UNSPECIFIED)
+}
+
+// EndAs is like End, and also says how the guest has ended.
+func (a *Agent) EndAs(name, guest, why string, how api.GuestEnding) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.clusters[name].guests[guest].ended = why
+	g := a.clusters[name].guests[guest]
+	g.ended, g.ending = why, how
+}
+
+// Fencing returns the policy with which the cluster's guests were created, and whether the latest
+// registration has withheld their lease.
+func (a *Agent) Fencing(name string) (policy api.Fencing, withheld bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.clusters[name]
+	return c.fencing, slices.ContainsFunc(a.withheld, func(s *api.SupersededIncarnation) bool {
+		return s.GetCluster() == name && c.epoch < s.GetBeforeEpoch()
+	})
 }
 
 // Stall makes the agent report a guest as paused for the reason why, until why is empty.
@@ -370,6 +391,7 @@ func (a *Agent) info() *api.NodeInfo {
 			if ended := c.guests[g].ended; ended != "" {
 				last := info.Guests[len(info.Guests)-1]
 				last.State, last.Reason, last.EndedUnixNs = api.GuestState_GUEST_STATE_DEAD, ended, endedAt.UnixNano()
+				last.Ending = c.guests[g].ending
 			}
 		}
 	}

@@ -172,7 +172,7 @@ func (a *Agent) addGuests(c *cluster, req *api.CreateGuestsRequest, made map[str
 	if c.member, err = a.newMember(req.GetCluster(), req.GetEpoch(), made); err != nil {
 		return err
 	}
-	c.guests, c.epoch, c.peers = made, req.GetEpoch(), req.GetPeers()
+	c.guests, c.epoch, c.peers, c.fencing = made, req.GetEpoch(), req.GetPeers(), req.GetFencing()
 	return nil
 }
 

@@ -25,6 +25,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 )
 
 // Names of the steps in progress events, logs and errors.
@@ -64,6 +65,7 @@ type Incarnation struct {
 	Epoch   uint64 // epoch in which the guests start
 	Fence   *api.Fence
 	Disks   api.DiskLoading // when nodes copy the disks of new guests
+	Fencing fencing.Policy
 }
 
 // Made is the result of creating guests.
@@ -192,7 +194,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 // requestFor returns the request for a node to create its part.
 func requestFor(inc Incarnation, p Part, peers []*api.Peer) *api.CreateGuestsRequest {
 	return &api.CreateGuestsRequest{
-		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks,
+		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks, Fencing: api.FencingOf(inc.Fencing),
 		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks,
 	}
 }

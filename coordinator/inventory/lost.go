@@ -1,56 +1,148 @@
 package inventory
 
 import (
+	"context"
+	"fmt"
 	"time"
 
+	"fermata/coordinator/history"
+	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
-// Watch keeps track of lost nodes until the term ends, and logs each node that is lost.
+// lookEvery is the pause between two looks at the store, and hurried that while a lease is about to
+// expire there.
+const (
+	lookEvery = time.Second
+	hurried   = 50 * time.Millisecond
+)
+
+// Watch keeps track of lost nodes until the term ends.
+//
+// A node counts as lost only if it could have registered for a whole lease. That is not so at the beginning
+// of a term, nor after the store has failed or this process was stopped.
 func (r *Registry) Watch() {
-	ticker := time.NewTicker(min(time.Second, r.cfg.LeaseTTL/4))
-	defer ticker.Stop()
-	for {
+	ctx, ttl := r.cfg.Term.Context(), r.cfg.LeaseTTL
+	steady := r.begun // since when nodes can register
+	for pause, last := time.Duration(0), r.begun; wait.For(ctx, pause) == nil; {
 		asked := time.Now()
-		infos, err := r.cfg.Store.Nodes(r.cfg.Term.Context())
-		if err == nil && time.Since(r.begun) > r.cfg.LeaseTTL {
+		infos, err := r.cfg.Store.Nodes(ctx)
+		now := time.Now()
+		if err != nil || now.Sub(last) > pause+ttl/2 {
+			steady = now
+		}
+		if now.Sub(steady) > ttl {
 			r.noteLost(infos, asked)
+			r.mu.Lock()
+			r.judged = true
+			r.mu.Unlock()
 		}
-		select {
-		case <-ticker.C:
-		case <-r.cfg.Term.Context().Done():
-			return
-		}
+		pause, last = min(lookEvery, ttl/4, max(r.untilExpiry(), hurried)), time.Now()
 	}
 }
 
-// noteLost records the nodes whose lease had expired at the time asked, unless they have
-// registered since. A new term first waits for one lease, so that every node has had time to
-// register.
-func (r *Registry) noteLost(infos []*api.NodeInfo, asked time.Time) {
+// untilExpiry returns the time until the next lease of a node expires that is not lost yet.
+func (r *Registry) untilExpiry() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, info := range infos {
-		name, seen := info.GetName(), time.Unix(0, info.GetLastSeenUnixNs())
-		if _, was := r.lost[name]; !was && !info.GetAlive() && r.heard[name].Before(asked) {
-			r.lost[name] = seen
-			r.cfg.Logger.Warn("node is lost: its agent no longer registers", "node", name,
-				"last-seen", seen.UTC().Format(time.RFC3339), "guests", len(info.GetGuests()))
+	left := r.cfg.LeaseTTL
+	for name, heard := range r.heard {
+		if _, lost := r.lost[name]; !lost {
+			left = min(left, r.cfg.LeaseTTL-time.Since(heard))
 		}
 	}
+	return left
+}
+
+// noteLost records the nodes whose lease had expired at the time asked, unless they have
+// registered since.
+func (r *Registry) noteLost(infos []*api.NodeInfo, asked time.Time) {
+	for _, info := range infos {
+		name, seen := info.GetName(), time.Unix(0, info.GetLastSeenUnixNs())
+		r.mu.Lock()
+		_, was := r.lost[name]
+		heard := r.heard[name]
+		is := !was && !info.GetAlive() && heard.Before(asked)
+		if is {
+			r.lost[name] = seen
+		}
+		r.mu.Unlock()
+		if !is {
+			continue
+		}
+		since := seen.UTC().Format(time.RFC3339)
+		r.cfg.Logger.Warn("node is lost: its agent no longer registers", "node", name, "last-seen", since, "guests", len(info.GetGuests()))
+		if !heard.IsZero() || !r.knownLost(name, seen) {
+			r.cfg.History.Record(&api.HistoryEntry{
+				Kind: history.NodeLost, Node: name, Text: fmt.Sprintf("not heard from since %s; guests: %d", since, len(info.GetGuests())),
+			})
+		}
+		r.tell("")
+	}
+}
+
+// knownLost reports whether an earlier leader has recorded the loss of a node.
+func (r *Registry) knownLost(name string, seen time.Time) bool {
+	found, _ := r.cfg.History.Entries(r.cfg.Term.Context(), func(e *api.HistoryEntry) bool { // at worst, it is recorded twice
+		return e.GetKind() == history.NodeLost && e.GetNode() == name && e.GetUnixNs() > seen.UnixNano()
+	})
+	return len(found) > 0
 }
 
 // noteAlive records that a node has registered. It must stop counting as lost at once, because the
 // next command sees its lease and uses it.
 func (r *Registry) noteAlive(name string) {
 	r.mu.Lock()
-	defer r.mu.Unlock()
 	r.heard[name] = time.Now()
-	if _, was := r.lost[name]; was {
-		delete(r.lost, name)
+	_, was := r.lost[name]
+	delete(r.lost, name)
+	r.mu.Unlock()
+	if was {
 		r.cfg.Logger.Info("node is back", "node", name)
+		r.cfg.History.Record(&api.HistoryEntry{Kind: history.NodeBack, Node: name})
+		r.tell("")
 	}
+}
+
+// AwaitVerdicts waits until each node of a running cluster has registered in this term, or is lost.
+func (r *Registry) AwaitVerdicts(ctx context.Context, c store.Cluster) error {
+	return wait.Until(ctx, Pause, func() (bool, error) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		for _, node := range c.Assignments {
+			_, heard := r.heard[node]
+			if _, lost := r.lost[node]; !heard && !lost && !r.judged && c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+				return false, nil
+			}
+		}
+		return true, nil
+	})
+}
+
+// LeaseBegun returns the latest time at which a lease of a node can have begun. Leases of earlier leaders
+// began before this term.
+func (r *Registry) LeaseBegun(name string) time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if heard, ok := r.heard[name]; ok {
+		return heard
+	}
+	return r.begun
+}
+
+// Forget removes a lost node until it registers again.
+func (r *Registry) Forget(ctx context.Context, name string) error {
+	t := r.cfg.Term
+	if err := t.Surely(ctx, func(ctx context.Context) error { return r.cfg.Store.ForgetNode(ctx, t.Fence(), name) }); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.incarnations, name)
+	delete(r.troubles, name)
+	return nil
 }
 
 // Lost returns the reason why a node is believed dead, or nil.

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc/peer"
 
+	"fermata/coordinator/history"
 	"fermata/coordinator/store/memstore"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
@@ -15,7 +16,12 @@ import (
 // TestLost_EndsWithARegistration checks that a node which is back does not abort the next round.
 func TestLost_EndsWithARegistration(t *testing.T) {
 	s := memstore.New(memstore.Config{})
-	r := New(Config{Term: term.New(t.Context(), s, s.Elect()), Store: s, LeaseTTL: time.Minute, Logger: hclog.NewNullLogger()})
+	tm := term.New(t.Context(), s, s.Elect())
+	h, err := history.Open(t.Context(), history.Config{Term: tm, Store: s, Logger: hclog.NewNullLogger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := New(Config{Term: tm, Store: s, History: h, LeaseTTL: time.Minute, Logger: hclog.NewNullLogger()})
 	expired, asked := []*api.NodeInfo{{Name: "n1"}}, time.Now()
 	if r.noteLost(expired, asked); r.Lost("n1") == nil {
 		t.Fatal("a node without a lease is not lost")

@@ -68,7 +68,7 @@ func (r *Registry) Inventory(ctx context.Context) (Nodes, error) {
 			}
 			// The registration has the addresses under which the node was just reached.
 			fresh.Address, fresh.FabricAddress = info.GetAddress(), info.GetFabricAddress()
-			fresh.LastSeenUnixNs, fresh.Alive = info.GetLastSeenUnixNs(), true
+			fresh.LastSeenUnixNs, fresh.Alive, fresh.Cordon = info.GetLastSeenUnixNs(), true, info.GetCordon()
 			v.Info, v.Answered = fresh, true
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/history"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/address"
@@ -27,6 +28,7 @@ type Config struct {
 	Term     *term.Term
 	Store    store.Store
 	Deployer *deploy.Deployer
+	History  *history.History
 	LeaseTTL time.Duration // how long a node counts as alive after it last registered
 	Logger   hclog.Logger
 }
@@ -42,6 +44,9 @@ type Registry struct {
 	incarnations map[string]string    // incarnation of each node's agent; guarded by mu
 	heard        map[string]time.Time // when each node last registered; guarded by mu
 	lost         map[string]time.Time // when each lost node was last seen; guarded by mu
+	judged       bool                 // Watch has looked for lost nodes at least once; guarded by mu
+	troubles     map[string][]trouble // of each node, as it last reported them; guarded by mu
+	changed      func(cluster string) // see OnChange; guarded by mu
 }
 
 // New returns the registry for a term that begins now.
@@ -49,7 +54,23 @@ func New(cfg Config) *Registry {
 	return &Registry{
 		cfg: cfg, begun: time.Now(),
 		incarnations: map[string]string{}, heard: map[string]time.Time{}, lost: map[string]time.Time{},
+		troubles: map[string][]trouble{}, changed: func(string) {},
 	}
+}
+
+// OnChange makes the registry call f when guests of a cluster may have failed, or no longer fail. The
+// name is empty if that may concern any cluster. f must not block.
+func (r *Registry) OnChange(f func(cluster string)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changed = f
+}
+
+func (r *Registry) tell(cluster string) {
+	r.mu.Lock()
+	changed := r.changed
+	r.mu.Unlock()
+	changed(cluster)
 }
 
 // Lookup returns a node as it registered.
@@ -89,7 +110,7 @@ func (r *Registry) Register(ctx context.Context, req *api.RegisterRequest) (*api
 	if err := r.checkTwin(ctx, info); err != nil {
 		return nil, err
 	}
-	if err := r.checkHistory(ctx, info.GetName(), req.GetNewestFences()); err != nil {
+	if err := r.checkRestored(ctx, info.GetName(), req.GetNewestFences()); err != nil {
 		return nil, err
 	}
 	ttl := r.cfg.LeaseTTL
@@ -98,11 +119,14 @@ func (r *Registry) Register(ctx context.Context, req *api.RegisterRequest) (*api
 	}
 	r.noteAlive(info.GetName())
 	r.noteIncarnation(info)
-	superseded, err := r.superseded(ctx, info)
-	if err != nil {
+	r.noteTroubles(info)
+	reply := &api.RegisterReply{LeaseTtlMs: uint64(ttl.Milliseconds())}
+	// After noteAlive: whoever replaces a cluster and then reads LeaseBegun sees every lease that is
+	// not withheld here.
+	if err := r.addSuperseded(ctx, info, reply); err != nil {
 		return nil, fmt.Errorf("register node %s: %w", info.GetName(), err)
 	}
-	return &api.RegisterReply{LeaseTtlMs: uint64(ttl.Milliseconds()), Superseded: superseded}, nil
+	return reply, nil
 }
 
 // noteIncarnation logs nodes that are new and agents that have restarted. Nothing else
@@ -113,6 +137,9 @@ func (r *Registry) noteIncarnation(info *api.NodeInfo) {
 	before, known := r.incarnations[info.GetName()]
 	r.incarnations[info.GetName()] = info.GetIncarnation()
 	r.mu.Unlock()
+	if before != info.GetIncarnation() && (known || len(info.GetGuests()) == 0) { // it may have lost guests without a trace
+		r.tell("")
+	}
 	switch {
 	case !known:
 		r.cfg.Logger.Info("node registered", "node", info.GetName(), "address", info.GetAddress(), "incarnation", info.GetIncarnation())

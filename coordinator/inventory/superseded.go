@@ -15,14 +15,13 @@ func IsSuperseded(c store.Cluster, g *api.GuestStatus) bool {
 	return g.GetCluster() == c.Name && g.GetEpoch() != 0 && g.GetEpoch() < c.Since
 }
 
-// superseded returns the clusters of which a node still has guests of an earlier incarnation,
-// because the cluster was restarted elsewhere while the node was cut off. The reply to the
-// node's registration orders its agent to end these guests.
+// addSuperseded adds the clusters to a reply of which the node still has guests of an earlier incarnation,
+// for example because it was cut off while they were restarted elsewhere. The reply withholds the lease
+// from these guests, and orders the agent to end them.
 //
-// Clusters that are being started or restarted are left out, because that operation itself ends
-// the old guests when it is time.
-func (r *Registry) superseded(ctx context.Context, info *api.NodeInfo) ([]*api.SupersededIncarnation, error) {
-	var out []*api.SupersededIncarnation
+// There is no such order while a cluster is being started or restarted, because that operation itself
+// ends the old guests when it is time.
+func (r *Registry) addSuperseded(ctx context.Context, info *api.NodeInfo, reply *api.RegisterReply) error {
 	seen := map[string]bool{}
 	for _, g := range info.GetGuests() {
 		name := g.GetCluster()
@@ -35,18 +34,20 @@ func (r *Registry) superseded(ctx context.Context, info *api.NodeInfo) ([]*api.S
 			continue
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if c.State == api.ClusterState_CLUSTER_STATE_STARTING {
+		if !slices.ContainsFunc(info.GetGuests(), func(g *api.GuestStatus) bool { return IsSuperseded(c, g) }) {
 			continue
 		}
-		if slices.ContainsFunc(info.GetGuests(), func(g *api.GuestStatus) bool { return IsSuperseded(c, g) }) {
+		old := &api.SupersededIncarnation{Fence: r.cfg.Term.Fence().API(), Cluster: name, BeforeEpoch: c.Since}
+		reply.Withheld = append(reply.Withheld, old)
+		if c.State != api.ClusterState_CLUSTER_STATE_STARTING {
 			r.cfg.Logger.Warn("node has guests of an earlier incarnation of a cluster; ordering it to end them",
 				"node", info.GetName(), "cluster", name, "epoch", c.Since)
-			out = append(out, &api.SupersededIncarnation{Fence: r.cfg.Term.Fence().API(), Cluster: name, BeforeEpoch: c.Since})
+			reply.Superseded = append(reply.Superseded, old)
 		}
 	}
-	return out, nil
+	return nil
 }
 
 // Leftovers returns the guests of earlier incarnations of a cluster, as their nodes last

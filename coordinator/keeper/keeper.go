@@ -1,20 +1,25 @@
-// Package keeper takes the automatic checkpoints of all clusters during one term, and deletes
-// old ones. Package schedule decides when.
+// Package keeper does the work of one term that needs no command. It takes automatic checkpoints and
+// deletes old ones, recovers clusters that have failed, and verifies the repository. The packages schedule
+// and recovery decide when.
 //
-// A goroutine for each cluster does one thing after the other. It decides again when the time
-// has come, and whenever an operation on the cluster has ended.
+// Each cluster has a goroutine for its checkpoints and one for its recovery. They decide again when the
+// time has come, and whenever an operation on the cluster has ended or its nodes report a change.
 package keeper
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
 
+	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
 
@@ -23,6 +28,7 @@ import (
 type Operations interface {
 	TakeAutomatic(ctx context.Context, cluster string) error
 	Retain(ctx context.Context, cluster string) error
+	Recover(ctx context.Context, failed store.Cluster) error
 }
 
 // Config holds what a Keeper needs. All fields are required.
@@ -30,6 +36,8 @@ type Config struct {
 	Term       *term.Term
 	Store      store.Store
 	Operations Operations
+	Nodes      *inventory.Registry
+	History    *history.History
 	Clock      clockwork.Clock
 	Logger     hclog.Logger
 }
@@ -58,13 +66,34 @@ type Keeper struct {
 
 	work   sync.WaitGroup // Add is called with mu locked, and not after Close has begun
 	mu     sync.Mutex
-	wakers map[string]chan struct{} // buffered 1; by cluster; guarded by mu
+	wakers map[post]chan struct{} // buffered 1; guarded by mu
 }
+
+// duty is one kind of work for a cluster.
+type duty struct {
+	name  string
+	retry time.Duration // pause after an error
+	// begin returns a function that does one thing that is due, and returns when to call it again. One
+	// goroutine uses it.
+	begin func(k *Keeper, cluster string) func(context.Context) (next time.Time, err error)
+}
+
+var duties = []duty{
+	{"checkpoints", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+		return (&watch{Keeper: k, cluster: cluster}).look
+	}},
+	{"recovery", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+		return (&supervisor{Keeper: k, cluster: cluster}).look
+	}},
+}
+
+// post identifies the goroutine with one duty for one cluster.
+type post struct{ cluster, duty string }
 
 // New returns a Keeper, which does nothing before Begin.
 func New(cfg Config) *Keeper {
 	ctx, cancel := context.WithCancel(cfg.Term.Context())
-	return &Keeper{Config: cfg, ctx: ctx, cancel: cancel, wakers: map[string]chan struct{}{}}
+	return &Keeper{Config: cfg, ctx: ctx, cancel: cancel, wakers: map[post]chan struct{}{}}
 }
 
 // Close ends all work of the keeper and waits until that has ended. If the term lasts long enough,
@@ -79,12 +108,13 @@ func (k *Keeper) Close() {
 // Begin looks after all clusters until the term ends or Close is called.
 func (k *Keeper) Begin() {
 	k.Term.OnRelease(k.Look)
+	k.Nodes.OnChange(k.Look)
 	k.Term.Go(func() {
 		ctx := k.ctx
 		_ = wait.Until(ctx, turnRetry, func() (bool, error) {
 			all, err := k.Store.Clusters(ctx)
 			if err != nil && ctx.Err() == nil {
-				k.Logger.Error("no automatic checkpoints of clusters that cannot be listed; retrying", "error", err)
+				k.Logger.Error("no automatic checkpoints or recovery of clusters that cannot be listed; retrying", "error", err)
 			}
 			for _, c := range all {
 				k.Look(c.Name)
@@ -94,46 +124,107 @@ func (k *Keeper) Begin() {
 	})
 }
 
-// Look makes the keeper decide again about a cluster, which may be new.
+// Look makes the keeper decide again about a cluster, which may be new, or about all if cluster is empty.
 func (k *Keeper) Look(cluster string) {
 	k.mu.Lock()
-	waker, known := k.wakers[cluster]
-	if !known {
-		if k.ctx.Err() != nil {
-			k.mu.Unlock()
-			return // the next leader looks after the cluster
+	defer k.mu.Unlock()
+	if cluster == "" {
+		for _, waker := range k.wakers {
+			wake(waker)
 		}
-		waker = make(chan struct{}, 1)
-		k.wakers[cluster] = waker
-		k.work.Add(1)
+		return
 	}
+	for _, d := range duties {
+		at := post{cluster, d.name}
+		if waker, known := k.wakers[at]; known {
+			wake(waker)
+			continue
+		}
+		waker := make(chan struct{}, 1)
+		if k.spawn(func() { k.serve(d, at, waker) }) { // otherwise the next leader looks after the cluster
+			k.wakers[at] = waker
+		}
+	}
+}
+
+func wake(waker chan<- struct{}) {
 	select {
 	case waker <- struct{}{}:
 	default: // it will look anyway
 	}
-	k.mu.Unlock()
-	if known {
-		return
+}
+
+// spawn runs work on a new goroutine, unless the keeper has been closed, and reports whether it does.
+//
+// Preconditions: mu is held.
+func (k *Keeper) spawn(work func()) bool {
+	if k.ctx.Err() != nil {
+		return false
 	}
-	begins := k.Term.Go(func() {
-		defer k.work.Done()
-		(&watch{Keeper: k, cluster: cluster, waker: waker}).run(k.ctx)
+	leave, err := k.Term.Enter()
+	if err != nil {
+		return false
+	}
+	k.work.Go(func() {
+		defer leave()
+		work()
 	})
-	if !begins {
-		k.work.Done()
+	return true
+}
+
+// serve does a duty until its cluster has been deleted, or the keeper is closed.
+func (k *Keeper) serve(d duty, at post, waker chan struct{}) {
+	look := d.begin(k, at.cluster)
+	for {
+		next, err := look(k.ctx)
+		switch {
+		case k.ctx.Err() != nil:
+			return
+		case errors.Is(err, store.ErrNotFound):
+			if k.forget(at, waker) {
+				return
+			}
+			continue
+		case fault.ClassOf(err) == fault.Busy:
+			k.Logger.Info("automatic work waits for its turn", "cluster", at.cluster, "work", d.name, "reason", err)
+		case err != nil:
+			k.Logger.Warn("cannot look after a cluster, retrying", "cluster", at.cluster, "work", d.name, "error", err)
+		}
+		if err != nil {
+			// The end of our own work must not wake us before the work that we gave way to begins.
+			k.sleep(k.Clock.Now().Add(d.retry), nil)
+		} else {
+			k.sleep(next, waker)
+		}
 	}
 }
 
-// forget ends the watch of a cluster that does not exist. It returns false if the cluster may
+// sleep returns at a time, when waker receives a value, or when the keeper is closed.
+func (k *Keeper) sleep(until time.Time, waker <-chan struct{}) {
+	timer := k.Clock.NewTimer(k.Clock.Until(until))
+	defer timer.Stop()
+	select {
+	case <-waker:
+	case <-timer.Chan():
+	case <-k.ctx.Done():
+	}
+}
+
+// forget ends a duty for a cluster that does not exist. It returns false if the cluster may
 // have been created again.
-func (k *Keeper) forget(cluster string, waker <-chan struct{}) bool {
+func (k *Keeper) forget(at post, waker <-chan struct{}) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	select {
 	case <-waker:
 		return false
 	default:
-		delete(k.wakers, cluster)
+		delete(k.wakers, at)
 		return true
 	}
+}
+
+// update changes the record of a cluster.
+func (k *Keeper) update(ctx context.Context, cluster string, change func(*store.Cluster) error) error {
+	return k.Term.Surely(ctx, func(ctx context.Context) error { return k.Store.UpdateCluster(ctx, k.Term.Fence(), cluster, change) })
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
 
+	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/keeper"
 	"fermata/coordinator/store"
 	"fermata/coordinator/store/memstore"
@@ -51,7 +53,13 @@ func newRig(t *testing.T, schedule string) *rig {
 		cancel()
 		tm.Close()
 	})
-	keeper.New(keeper.Config{Term: tm, Store: s, Operations: b, Clock: b.clock, Logger: hclog.NewNullLogger()}).Begin()
+	log := hclog.NewNullLogger()
+	h, err := history.Open(ctx, history.Config{Term: tm, Store: s, Logger: log})
+	if err != nil {
+		t.Fatal(err)
+	}
+	nodes := inventory.New(inventory.Config{Term: tm, Store: s, History: h, Logger: log})
+	keeper.New(keeper.Config{Term: tm, Store: s, Operations: b, Nodes: nodes, History: h, Clock: b.clock, Logger: log}).Begin()
 	return b
 }
 
@@ -82,6 +90,8 @@ func (b *rig) TakeAutomatic(ctx context.Context, cluster string) error {
 }
 
 func (b *rig) Retain(context.Context, string) error { return b.answer(&b.deleted) }
+
+func (b *rig) Recover(context.Context, store.Cluster) error { return nil }
 
 func (b *rig) set(refuse error) {
 	b.mu.Lock()

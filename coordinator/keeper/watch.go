@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"fermata/coordinator/history"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -13,11 +14,10 @@ import (
 	"fermata/protocol/text"
 )
 
-// watch looks after one cluster. One goroutine uses it.
+// watch looks after the checkpoints of one cluster. One goroutine uses it.
 type watch struct {
 	*Keeper
 	cluster string
-	waker   <-chan struct{}
 
 	incarnation uint64    // epoch in which the cluster's incarnation began, when it was last seen running
 	since       time.Time // when that incarnation was first seen; zero: the cluster does not run, or has no schedule
@@ -31,37 +31,6 @@ const (
 	missed    = "automatic checkpoint missed" // none could be begun for a whole interval
 	undeleted = "cannot delete old checkpoints"
 )
-
-func (w *watch) run(ctx context.Context) {
-	for {
-		next, err := w.look(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case errors.Is(err, store.ErrNotFound):
-			if w.forget(w.cluster, w.waker) {
-				return
-			}
-			continue
-		case fault.ClassOf(err) == fault.Busy:
-			w.Logger.Info("automatic checkpoint waits for its turn", "cluster", w.cluster, "reason", err)
-		case err != nil:
-			w.Logger.Warn("cannot look after the checkpoints of a cluster, retrying", "cluster", w.cluster, "error", err)
-		}
-		waker := w.waker
-		if err != nil {
-			// The end of our own work must not wake us before the work that we gave way to begins.
-			next, waker = w.Clock.Now().Add(turnRetry), nil
-		}
-		timer := w.Clock.NewTimer(w.Clock.Until(next))
-		select {
-		case <-waker:
-		case <-timer.Chan():
-		case <-ctx.Done():
-		}
-		timer.Stop()
-	}
-}
 
 // look does one thing that is due, and returns when to look again. After an error, that is after
 // a pause.
@@ -77,7 +46,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		return now.Add(idle), nil
 	}
 	plan := s.Policies.Checkpoint
-	every := schedule.Interval(plan, c.Checkpoints.Cost)
+	every := schedule.IntervalOf(plan, c, now)
 	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
 		w.since = time.Time{}
 		return now.Add(idle), nil
@@ -141,7 +110,7 @@ func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedu
 		if w.refused.IsZero() {
 			w.refused = now
 		}
-		if c.Checkpoints.Reason != "" || now.Sub(w.refused) < schedule.Interval(plan, c.Checkpoints.Cost) {
+		if c.Checkpoints.Reason != "" || now.Sub(w.refused) < schedule.IntervalOf(plan, c, now) {
 			return nil
 		}
 		return w.note(ctx, undeleted, text.OneLine(err))
@@ -156,16 +125,17 @@ func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedu
 // note logs and records what went wrong besides a checkpoint that failed.
 func (w *watch) note(ctx context.Context, what, why string) error {
 	w.Logger.Warn(what, "cluster", w.cluster, "reason", why)
+	if what == missed {
+		w.History.Record(&api.HistoryEntry{Kind: history.CheckpointMissed, Cluster: w.cluster, Text: why})
+	}
 	now := w.Clock.Now()
 	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Noted(now, clip(what+": "+why)) })
 }
 
 func (w *watch) record(ctx context.Context, change func(store.Checkpoints) store.Checkpoints) error {
-	return w.Term.Surely(ctx, func(ctx context.Context) error {
-		return w.Store.UpdateCluster(ctx, w.Term.Fence(), w.cluster, func(c *store.Cluster) error {
-			c.Checkpoints = change(c.Checkpoints)
-			return nil
-		})
+	return w.update(ctx, w.cluster, func(c *store.Cluster) error {
+		c.Checkpoints = change(c.Checkpoints)
+		return nil
 	})
 }
 

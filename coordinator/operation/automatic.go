@@ -2,12 +2,90 @@ package operation
 
 import (
 	"context"
+	"fmt"
 
+	"fermata/coordinator/assign"
+	"fermata/coordinator/history"
+	"fermata/coordinator/recovery"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
+
+// automatic describes an operation that no operator has asked for.
+func automatic(kind, cluster string) *api.Operation {
+	return &api.Operation{Kind: kind, Cluster: cluster, By: history.Automatic}
+}
+
+// Recover restarts a cluster that has failed, from the newest intact checkpoint of its present run. failed is
+// its record when the failure was noted. An automatic checkpoint gives way.
+//
+// On error: the class is busy if the restart has to wait for its turn, or if the cluster has changed.
+func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
+	o, err := r.restarting(&api.RestartRequest{Cluster: failed.Name, Rollback: true}, quiet)
+	if err != nil {
+		return err
+	}
+	o.automatic = true
+	_, err = r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
+		restart: o, holds: func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending },
+	})
+	return err
+}
+
+// conditional is a restart that was decided before the cluster was claimed. An operator may have
+// stopped or restarted the cluster in between.
+type conditional struct {
+	*restart
+	holds func(store.Cluster) bool // reports whether the decision is still right
+
+	found store.Cluster // set by plan
+}
+
+func (o *conditional) plan(ctx context.Context) error {
+	if err := o.confirm(ctx); err != nil {
+		return err
+	}
+	s, err := spec.Stored(o.cluster, o.found.Spec)
+	if err != nil {
+		return err
+	}
+	o.req.On = assign.AsPinned(s, o.found.Assignments).On
+	if err := o.restart.plan(ctx); err != nil || !o.automatic {
+		return err
+	}
+	// The plan has read the whole checkpoint. Meanwhile the policy may have changed, or the node come back.
+	if err := o.confirm(ctx); err != nil {
+		return err
+	}
+	if f, _ := recovery.Observe(o.found, o.seen, o.Nodes.Lost); f.Causes == 0 {
+		return fault.New(fault.Busy, "the failure of cluster %s may be over", o.cluster)
+	}
+	return nil
+}
+
+// confirm returns an error if the decision is no longer right.
+func (o *conditional) confirm(ctx context.Context) (err error) {
+	if o.found, err = o.Store.Cluster(ctx, o.cluster); err != nil {
+		return err
+	}
+	if !o.found.ShouldRun() || !o.holds(o.found) {
+		return fault.New(fault.Busy, "an operator has changed cluster %s meanwhile", o.cluster)
+	}
+	return nil
+}
+
+func (o *conditional) run(ctx context.Context) (*api.Event, error) {
+	result, err := o.restart.run(ctx)
+	if err == nil && o.automatic {
+		noticed := o.found.Recovery.Noticed
+		lost := min(noticed.Sub(o.source.taken), noticed.Sub(o.found.Lineage.Begun)) // it may have run from this checkpoint
+		result.GetRestart().LostWorkMs = uint64(max(lost, 0).Milliseconds())
+	}
+	return result, err
+}
 
 // TakeAutomatic takes a checkpoint that no operator has asked for. It gives way to operators'
 // commands.
@@ -16,7 +94,7 @@ import (
 func (r *Runner) TakeAutomatic(ctx context.Context, cluster string) error {
 	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
 		work := term.Work{Text: "automatic checkpoint", GiveWay: giveWay}
-		_, err := r.perform(ctx, store.Checkpoint, cluster, work, r.checkpointing("", &api.CheckpointRequest{Cluster: cluster}, quiet))
+		_, err := r.perform(ctx, store.Checkpoint, automatic(history.Checkpoint, cluster), work, r.checkpointing(&api.CheckpointRequest{Cluster: cluster}, quiet))
 		return err
 	})
 }
@@ -40,7 +118,9 @@ func (r *Runner) Retain(ctx context.Context, cluster string) error {
 		if err != nil {
 			return err
 		}
-		return r.Archive.Retain(ctx, c, s.Policies.Checkpoint.Keep)
+		return r.History.Run(ctx, automatic(history.Retention, cluster), func(ctx context.Context) (history.Result, error) {
+			return history.Result{}, r.Archive.Retain(ctx, c, s.Policies.Checkpoint.Keep)
+		})
 	})
 }
 
@@ -64,16 +144,34 @@ func (r *Runner) SetSchedule(ctx context.Context, cluster string, schedule spec.
 		return nil, err
 	}
 	defer end()
-	err = r.Term.Surely(ctx, func(ctx context.Context) error {
-		return r.Store.UpdateCluster(ctx, r.Term.Fence(), cluster, func(c *store.Cluster) (err error) {
-			c.Spec, err = spec.WithSchedule(c.Spec, schedule)
-			c.Checkpoints = c.Checkpoints.Forgiven() // the reason for failures may be gone
-			return err
+	return r.setPolicy(ctx, cluster, "checkpoint every "+schedule.Every.String(), func(c *store.Cluster) (err error) {
+		c.Spec, err = spec.WithSchedule(c.Spec, schedule)
+		c.Checkpoints = c.Checkpoints.Forgiven() // the reason for failures may be gone
+		return err
+	})
+}
+
+// SetRecovery changes the recovery and fencing policies of a cluster to those of p. It does not wait for an
+// operation on the cluster. A failure that was given up is tried again.
+func (r *Runner) SetRecovery(ctx context.Context, cluster string, p spec.Policies) (*api.Cluster, error) {
+	return r.setPolicy(ctx, cluster, fmt.Sprintf("recovery %s, fence %s", p.Recovery.Mode, p.Fencing()), func(c *store.Cluster) (err error) {
+		c.Spec, err = spec.WithRecovery(c.Spec, p)
+		if c.Recovery.Attempts = 0; c.Recovery.Phase != store.Healthy {
+			c.Recovery.Phase = store.Ignored // until the keeper has decided again
+		}
+		return err
+	})
+}
+
+func (r *Runner) setPolicy(ctx context.Context, cluster, policy string, change func(*store.Cluster) error) (*api.Cluster, error) {
+	err := r.History.Run(ctx, &api.Operation{Kind: history.Policy, Cluster: cluster}, func(ctx context.Context) (history.Result, error) {
+		return history.Result{Text: policy}, r.Term.Surely(ctx, func(ctx context.Context) error {
+			return r.Store.UpdateCluster(ctx, r.Term.Fence(), cluster, change)
 		})
 	})
 	if err != nil {
 		return nil, err
 	}
-	r.Logger.Info("schedule of automatic checkpoints changed", "cluster", cluster, "every", schedule.Every)
+	r.Logger.Info("policy changed", "cluster", cluster, "policy", policy)
 	return r.Status.Cluster(ctx, cluster)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -72,6 +73,7 @@ func standingOf(s inventory.Nodes, c store.Cluster, epoch uint64) (now standing,
 // resume takes over the state that another leader has stored for the operation.
 func (r *raising) resume(rec store.Operation, in intent) {
 	r.op, r.incarnation, r.before, r.touched = rec.ID, r.incarnationOf(rec.Cluster, in.Epoch), in.Before, in.Touched
+	r.automatic = rec.By == history.Automatic
 }
 
 // carryOn completes a start or restart that another leader left unfinished. If the nodes

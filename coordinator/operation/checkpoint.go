@@ -3,6 +3,7 @@ package operation
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,11 +11,14 @@ import (
 	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/rounds"
+	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
+	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -23,18 +27,19 @@ import (
 // checkpoint is the operation that takes a checkpoint in one round.
 type checkpoint struct {
 	*Runner
-	id       string // of the operation; empty: the request has no ID
 	req      *api.CheckpointRequest
 	progress Progress
 	begun    time.Time
 	asked    time.Time // the same moment by Config.Clock
 
 	// Set by plan.
-	first   *api.Checkpoint // result of the same request, if it was repeated; nil: none
-	cluster store.Cluster
-	spec    *spec.Spec
-	options round.Options
-	members []deploy.Node
+	first    *api.Checkpoint // result of the same request, if it was repeated; nil: none
+	cluster  store.Cluster
+	spec     *spec.Spec
+	options  round.Options
+	members  []deploy.Node
+	full     bool // it reads everything, as far as the coordinator knows
+	estimate store.Estimate
 
 	stored store.Operation // record left by another leader; only for recover
 }
@@ -42,15 +47,56 @@ type checkpoint struct {
 // Checkpoint takes a checkpoint. If ctx ends first, the checkpoint is aborted and the
 // guests keep running.
 func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p Progress) (*api.Event, error) {
-	var id string
-	if req.GetRequestId() != "" {
-		id = fmt.Sprintf("%s-%s", store.Checkpoint, req.GetRequestId())
+	if req.GetFinishByUnixNs() != 0 && r.Term.Claimed(req.GetCluster()) != "" {
+		// Perhaps by an automatic checkpoint, which must not give way to one that is not begun.
+		if err := r.checkpointing(req, quiet).plan(ctx); fault.ClassOf(err) == fault.Deadline {
+			return nil, err
+		}
 	}
-	return r.do(ctx, store.Checkpoint, req.GetCluster(), id, r.checkpointing(id, req, p))
+	return r.do(ctx, store.Checkpoint, req.GetCluster(), checkpointID(req), r.checkpointing(req, p))
 }
 
-func (r *Runner) checkpointing(id string, req *api.CheckpointRequest, p Progress) *checkpoint {
-	return &checkpoint{Runner: r, id: id, req: req, progress: p, begun: time.Now(), asked: r.Clock.Now()}
+// BeginCheckpoint returns as soon as a checkpoint has begun, which then continues while the term lasts.
+func (r *Runner) BeginCheckpoint(ctx context.Context, req *api.CheckpointRequest) (*api.Operation, error) {
+	req.RequestId = cmp.Or(req.GetRequestId(), strings.ToLower(rand.Text()[:10]))
+	begun := make(chan error, 1) // receives nil when the round has begun or ended well, and otherwise the error
+	tell := func(err error) {
+		select {
+		case begun <- err:
+		default:
+		}
+	}
+	runs := r.Term.Go(func() {
+		detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+		defer cancel(nil)
+		defer context.AfterFunc(r.Term.Context(), func() { cancel(term.ErrDeposed) })()
+		_, err := r.Checkpoint(detached, req, func(*api.Event) { tell(nil) })
+		tell(err)
+	})
+	if !runs {
+		return nil, term.ErrDeposed
+	}
+	select {
+	case err := <-begun:
+		if err != nil {
+			return nil, err
+		}
+		return r.History.Operation(ctx, checkpointID(req), false)
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// checkpointID returns the ID of the operation for a request, or an empty string if the request has no ID.
+func checkpointID(req *api.CheckpointRequest) string {
+	if req.GetRequestId() == "" {
+		return ""
+	}
+	return history.Checkpoint + "-" + req.GetRequestId()
+}
+
+func (r *Runner) checkpointing(req *api.CheckpointRequest, p Progress) *checkpoint {
+	return &checkpoint{Runner: r, req: req, progress: p, begun: time.Now(), asked: r.Clock.Now()}
 }
 
 func (c *checkpoint) plan(ctx context.Context) (err error) {
@@ -76,8 +122,29 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if c.options, err = optionsOf(c.req, c.spec); err != nil {
 		return err
 	}
-	c.members, err = c.membersOf(ctx, c.cluster)
-	return err
+	if c.members, err = c.membersOf(ctx, c.cluster); err != nil {
+		return err
+	}
+	c.full = schedule.ReadsAll(c.cluster) || c.options.Full || c.options.Audit || c.options.Mode == round.ModeStop
+	c.estimate = schedule.Cost(c.cluster, c.spec, c.full)
+	return c.checkTime()
+}
+
+// checkTime refuses a checkpoint that is unlikely to be durable by the time that the request names.
+func (c *checkpoint) checkTime() error {
+	by := time.Unix(0, c.req.GetFinishByUnixNs())
+	left := c.Clock.Until(by)
+	if c.req.GetFinishByUnixNs() == 0 || left >= c.estimate.Bound() {
+		return nil
+	}
+	return fault.New(fault.Deadline, "not begun, because it may not be durable by %s: it takes about %s and up to %s, but only %s are left",
+		by.UTC().Format(time.RFC3339), c.estimate.Mean.Round(time.Millisecond), c.estimate.Bound().Round(time.Millisecond), max(left, 0).Round(time.Millisecond))
+}
+
+// taken adds this checkpoint to what is known about those of its cluster.
+func (c *checkpoint) taken(k store.Checkpoints) store.Checkpoints {
+	cost := c.Clock.Since(c.asked)
+	return k.Taken(c.asked, cost).Measured(c.full, cost)
 }
 
 // earlier returns the checkpoint that the same request has already produced, if its answer
@@ -123,7 +190,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	if err != nil {
 		return nil, err
 	}
-	op, err := c.Term.Begin(ctx, store.Operation{ID: c.id, Kind: store.Checkpoint, Cluster: name, Epoch: epoch}, nil)
+	op, err := c.begin(ctx, store.Operation{Kind: store.Checkpoint, Cluster: name, Epoch: epoch}, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -135,14 +202,14 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	outcome := c.Archive.Outcome(id, record.Taken{
 		Cluster: name, Epoch: epoch, Label: c.req.GetLabel(), Request: c.req.GetRequestId(), Spec: c.cluster.Spec, Fence: c.Term.Fence().API(),
 		ChannelsRecorded: !c.req.GetDiscardChannels(), Cut: c.options.Cut,
-		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun,
+		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun, Estimate: c.estimate.Mean,
 	}, skew)
 	err = c.Rounds.Run(c.Term.Context(), ctx, rounds.Job{
 		Round: id, Fence: c.Term.Fence().API(), Members: c.members,
 		Options:    c.options,
 		Lost:       c.Nodes.Lost,
 		CheckImage: func(image *api.NodeImage) error { return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode())) },
-		Store:      c.roundStore(op, func(k store.Checkpoints) store.Checkpoints { return k.Taken(c.asked, c.Clock.Since(c.asked)) }),
+		Store:      c.roundStore(op, c.taken),
 		Outcome:    outcome,
 		Progress:   c.progress,
 	})
@@ -212,35 +279,13 @@ func (r *Runner) roundMembers(ctx context.Context, rec round.Record) ([]deploy.N
 	return members, nil
 }
 
-// cancellable returns a copy of ctx that CancelCheckpoint can also end, until forget is
-// called.
-func (r *Runner) cancellable(ctx context.Context, kind store.Kind, cluster string) (_ context.Context, forget func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	o := &running{kind: kind, cluster: cluster, cancel: cancel}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.running[o] = true
-	return ctx, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.running, o)
-		cancel(nil)
-	}
-}
-
 // CancelCheckpoint aborts the checkpoint that is being taken of a cluster, if that is still
 // possible, and any repeated request that waits for it. The callers of these requests
 // receive the outcome.
 func (r *Runner) CancelCheckpoint(cluster string) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	found := false
-	for o := range r.running {
-		if o.kind == store.Checkpoint && o.cluster == cluster {
-			found = true
-			o.cancel(fault.New(fault.Aborted, "at the operator's request"))
-		}
-	}
+	found := r.History.Cancel(func(op *api.Operation) bool {
+		return op.GetKind() == history.Checkpoint && op.GetCluster() == cluster && op.GetBy() != history.Automatic
+	})
 	if !found {
 		return fault.New(fault.NotFound, "no checkpoint of cluster %s is in progress", cluster)
 	}

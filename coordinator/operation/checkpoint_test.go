@@ -1,30 +1,42 @@
 package operation
 
 import (
+	"context"
 	"testing"
 
-	"fermata/coordinator/store"
+	"fermata/coordinator/history"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
 // A repeated request waits for the first one and is cancelled together with it.
 func TestCancelCheckpoint_ReachesEveryRequestOfTheCluster(t *testing.T) {
-	r := New(Config{})
-	first, forgetFirst := r.cancellable(t.Context(), store.Checkpoint, "web")
-	repeated, forgetRepeated := r.cancellable(t.Context(), store.Checkpoint, "web")
-	elsewhere, forgetElsewhere := r.cancellable(t.Context(), store.Checkpoint, "db")
-	defer forgetElsewhere()
-	if err := r.CancelCheckpoint("web"); err != nil {
-		t.Fatal(err)
+	r := newRunner(t)
+	// running returns the context of an operation that lasts until the test ends.
+	running := func(kind, cluster, by string) context.Context {
+		begun := make(chan context.Context)
+		go r.History.Run(t.Context(), &api.Operation{Kind: kind, Cluster: cluster, By: by}, func(ctx context.Context) (history.Result, error) {
+			begun <- ctx
+			<-t.Context().Done()
+			return history.Result{}, nil
+		})
+		return <-begun
 	}
-	if first.Err() == nil || repeated.Err() == nil || elsewhere.Err() != nil {
-		t.Errorf("first request: %v, repeated request: %v, another cluster: %v; want the first two cancelled", first.Err(), repeated.Err(), elsewhere.Err())
+	spared := map[string]context.Context{
+		"a restart":                    running(history.Restart, "web", ""),
+		"an automatic checkpoint":      running(history.Checkpoint, "web", history.Automatic),
+		"another cluster's checkpoint": running(history.Checkpoint, "db", ""),
 	}
-	forgetFirst()
-	forgetRepeated()
-	restart, forgetRestart := r.cancellable(t.Context(), store.Restart, "web")
-	defer forgetRestart()
-	if err := r.CancelCheckpoint("web"); fault.ClassOf(err) != fault.NotFound || restart.Err() != nil {
-		t.Errorf("CancelCheckpoint during a restart: %v, and the restart: %v; want not-found and no cancellation", err, restart.Err())
+	if err := r.CancelCheckpoint("web"); fault.ClassOf(err) != fault.NotFound {
+		t.Errorf("CancelCheckpoint without a request: %v, want not-found", err)
+	}
+	first, repeated := running(history.Checkpoint, "web", ""), running(history.Checkpoint, "web", "")
+	if err := r.CancelCheckpoint("web"); err != nil || first.Err() == nil || repeated.Err() == nil {
+		t.Errorf("CancelCheckpoint: %v; first request: %v, repeated request: %v; want both cancelled", err, first.Err(), repeated.Err())
+	}
+	for what, ctx := range spared {
+		if ctx.Err() != nil {
+			t.Errorf("%s was cancelled", what)
+		}
 	}
 }

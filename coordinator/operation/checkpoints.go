@@ -2,7 +2,9 @@ package operation
 
 import (
 	"context"
+	"fmt"
 
+	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
@@ -19,15 +21,23 @@ func (p Progress) verified(done, total int64) {
 // Verify reads and verifies every byte of a checkpoint. Damage is part of the report, not
 // an error.
 func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Progress) (*api.Event, error) {
-	end, err := r.Term.UsePacks(ctx, term.Work{Text: "verification of checkpoint " + record.ID(cluster, epoch)})
+	id := record.ID(cluster, epoch)
+	end, err := r.Term.UsePacks(ctx, term.Work{Text: "verification of checkpoint " + id})
 	if err != nil {
 		return nil, err
 	}
 	defer end()
 	p(&api.Event{Step: stepVerify})
-	report, err := r.Archive.Verify(ctx, cluster, epoch, p.verified)
+	var report *api.VerifyReport
+	err = r.History.Run(ctx, &api.Operation{Kind: history.Verify, Cluster: cluster}, func(ctx context.Context) (_ history.Result, err error) {
+		report, err = r.Archive.Verify(ctx, cluster, epoch, p.verified)
+		return history.Result{Text: fmt.Sprintf("%s: %d damaged objects", id, len(report.GetDamage())), Checkpoint: id}, asked(ctx, err)
+	})
 	if err != nil {
-		return nil, asked(ctx, err)
+		return nil, err
+	}
+	if all := report.GetDamage(); len(all) > 0 {
+		r.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: cluster, Text: fmt.Sprintf("%s: %s: %s", id, all[0].GetObject(), all[0].GetReason())})
 	}
 	return &api.Event{Result: &api.Event_Verify{Verify: report}}, nil
 }
@@ -39,9 +49,10 @@ func (r *Runner) DeleteCheckpoint(ctx context.Context, cluster string, epoch uin
 		return nil, err
 	}
 	defer end()
-	freed, err := r.Archive.Delete(ctx, cluster, epoch, r.Store.Operations, r.holds().Needed)
-	if err != nil {
-		return nil, asked(ctx, err)
-	}
-	return &api.DeleteCheckpointReply{FreedBytes: freed}, nil
+	reply, id := &api.DeleteCheckpointReply{}, record.ID(cluster, epoch)
+	err = r.History.Run(ctx, &api.Operation{Kind: history.DeleteCheckpoint, Cluster: cluster}, func(ctx context.Context) (_ history.Result, err error) {
+		reply.FreedBytes, err = r.Archive.Delete(ctx, cluster, epoch, r.Store.Operations, r.holds().Needed)
+		return history.Result{Text: "deleted " + id, Checkpoint: id}, asked(ctx, err)
+	})
+	return reply, err
 }

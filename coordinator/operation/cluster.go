@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"fermata/coordinator/assign"
+	"fermata/coordinator/history"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -15,12 +17,24 @@ import (
 )
 
 // CreateCluster registers a cluster without starting it.
-func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterRequest) (*api.Cluster, error) {
+func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterRequest) (c *api.Cluster, err error) {
 	s, canonical, err := readSpec(req.GetSpecYaml())
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkSupport(ctx, s); err != nil {
+	err = r.History.Run(ctx, &api.Operation{Kind: history.Create, Cluster: s.Name}, func(ctx context.Context) (_ history.Result, err error) {
+		c, err = r.create(ctx, s, canonical)
+		return history.Result{}, err
+	})
+	return c, err
+}
+
+func (r *Runner) create(ctx context.Context, s *spec.Spec, canonical []byte) (*api.Cluster, error) {
+	nodes, err := r.Store.Nodes(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+	if err := assign.CheckSupport(s, nodes); err != nil {
 		return nil, err
 	}
 	// Do not claim a cluster that exists, because its automatic checkpoint would give way in vain.
@@ -74,6 +88,12 @@ func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte
 
 // DeleteCluster deletes a cluster that has no guests. It keeps the checkpoints.
 func (r *Runner) DeleteCluster(ctx context.Context, name string) error {
+	return r.History.Run(ctx, &api.Operation{Kind: history.Delete, Cluster: name}, func(ctx context.Context) (history.Result, error) {
+		return history.Result{}, r.delete(ctx, name)
+	})
+}
+
+func (r *Runner) delete(ctx context.Context, name string) error {
 	// Check before the claim, so that an automatic checkpoint does not give way in vain, and again
 	// when the state cannot change any more.
 	if err := r.checkDeletable(ctx, name); err != nil {

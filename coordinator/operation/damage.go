@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -18,6 +19,7 @@ func (r *restart) skip(ctx context.Context, epoch uint64, err error) bool {
 		return false
 	}
 	r.suspects = append(r.suspects, epoch)
+	r.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: r.cluster, Text: record.ID(r.cluster, epoch) + ": " + text.OneLine(err)})
 	if r.from != 0 || ctx.Err() != nil {
 		return false
 	}

@@ -15,8 +15,8 @@ import (
 // up each name once, so that all guests get the same content.
 func (s *start) findImages(ctx context.Context) (err error) {
 	images := map[string]*baseimage.Image{}
-	for i := range s.target.parts {
-		part := &s.target.parts[i]
+	for i := range s.target.Parts {
+		part := &s.target.Parts[i]
 		for _, g := range part.Guests {
 			for _, d := range g.Disks {
 				if d.Image == "" {

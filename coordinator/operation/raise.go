@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"fermata/coordinator/assign"
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
@@ -21,6 +22,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 	"fermata/protocol/text"
 )
 
@@ -35,6 +37,7 @@ type raising struct {
 	cluster   string
 	request   request // the operator's, stored for a successor
 	stepClock bool
+	automatic bool // it is a recovery, which no operator has asked for
 	p         Progress
 	begun     time.Time
 	seen      inventory.Nodes
@@ -45,6 +48,11 @@ type raising struct {
 	incarnation deploy.Incarnation // of the latest attempt
 	notEnded    []string           // nodes on which guests of an earlier incarnation may remain, each with the reason
 	warnings    []string           // for the report
+
+	// What is known about the incarnations that are replaced; see fence.go.
+	fencing fencing.Policy // the strictest of their policies
+	hosts   []string       // their nodes
+	cutOff  []string       // nodes that the site's command has fenced
 }
 
 // request is the request for a start or restart.
@@ -62,10 +70,10 @@ func (r *raising) attempt(epoch uint64) deploy.Incarnation {
 
 // target says where the guests will run and what they are made from.
 type target struct {
+	assign.Layout
 	spec       []byte // specification of the guests
-	parts      []deploy.Part
-	where      map[string]string // node of each guest
-	checkpoint uint64            // epoch of the checkpoint; 0: the guests boot afresh
+	checkpoint uint64 // epoch of the checkpoint; 0: the guests boot afresh
+	oldest     uint64 // epoch of the oldest checkpoint that may be used instead
 
 	images map[string]*baseimage.Image // base images of guests that boot afresh, by name
 }
@@ -74,6 +82,7 @@ type target struct {
 type intent struct {
 	Epoch      uint64          `json:"epoch"` // of the incarnation that begins
 	Checkpoint uint64          `json:"checkpoint,omitempty"`
+	Oldest     uint64          `json:"oldest,omitempty"`
 	Request    json.RawMessage `json:"request"` // the operator's request, as protobuf JSON
 	Before     *former         `json:"before,omitempty"`
 	Touched    bool            `json:"touched"` // guests of an earlier incarnation may have been ended
@@ -86,15 +95,22 @@ type former struct {
 	Reason      string            `json:"reason,omitempty"`
 	Assignments map[string]string `json:"assignments,omitempty"`
 	Since       uint64            `json:"life,omitempty"`
+	Fencing     fencing.Policy    `json:"fencing,omitempty"`
+	Lineage     store.Lineage     `json:"lineage,omitzero"`
+	Reliability store.Reliability `json:"reliability,omitzero"`
 }
 
 func formerOf(c store.Cluster) *former {
-	return &former{State: c.State, Reason: c.Reason, Assignments: c.Assignments, Since: c.Since}
+	return &former{
+		State: c.State, Reason: c.Reason, Assignments: c.Assignments, Since: c.Since,
+		Fencing: c.Fencing, Lineage: c.Lineage, Reliability: c.Reliability,
+	}
 }
 
 // restore resets the changed fields of the cluster's record.
 func (f *former) restore(c *store.Cluster) error {
 	c.State, c.Reason, c.Assignments, c.Since = f.State, f.Reason, f.Assignments, f.Since
+	c.Fencing, c.Lineage, c.Reliability = f.Fencing, f.Lineage, f.Reliability
 	return nil
 }
 
@@ -133,7 +149,10 @@ func (r *raising) check(ctx context.Context, tg target) error {
 		return err
 	}
 	r.p(&api.Event{Step: deploy.StepCheck})
-	if err := r.Deployer.Check(ctx, r.attempt(epoch), tg.parts, r.replaces(), r.p); err != nil {
+	for _, note := range tg.Notes {
+		r.p(&api.Event{Step: deploy.StepCheck, Text: note})
+	}
+	if err := r.Deployer.Check(ctx, r.attempt(epoch), tg.Parts, r.replaces(), r.p); err != nil {
 		return err
 	}
 	return failpoint.Inject(ctx, failpoint.CoordinatorAfterCheck)
@@ -145,6 +164,10 @@ func (r *raising) check(ctx context.Context, tg target) error {
 // Once it is about to end guests that may be running, it continues even if the caller
 // disconnects: nobody wants a cluster without guests.
 func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
+	// This may take long, so it comes before the record, from which on the remaining guests get no lease.
+	if err := r.fenceByCommand(ctx); err != nil {
+		return brought{}, err
+	}
 	epoch, err := r.nextEpoch(ctx, r.cluster, r.seen)
 	if err != nil {
 		return brought{}, err
@@ -168,13 +191,17 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 	if err := r.touch(ctx, tg); err != nil {
 		return brought{}, err
 	}
-	if err := r.clear(ctx, tg); err != nil {
+	unended, err := r.clear(ctx, tg)
+	if err != nil {
+		return brought{}, err
+	}
+	if err := r.outwait(ctx, unended); err != nil {
 		return brought{}, err
 	}
 	if err := failpoint.Inject(ctx, failpoint.CoordinatorAfterDestroy); err != nil {
 		return brought{}, err
 	}
-	up, err := r.bringUp(ctx, r.incarnation, tg.parts, r.stepClock, r.p)
+	up, err := r.bringUp(ctx, r.incarnation, tg.Parts, r.stepClock, r.p)
 	if isUncertain(err) && r.Term.Context().Err() == nil {
 		// All nodes may have succeeded, with only an answer lost.
 		if now, askErr := r.standing(r.Term.Context(), r.cluster, epoch, 0); askErr == nil && now == allRun {
@@ -212,18 +239,9 @@ func (r *raising) record(ctx context.Context, tg target) error {
 	if err != nil {
 		return err
 	}
-	change := func(c *store.Cluster) (err error) {
-		c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STARTING, ""
-		if c.Spec, err = spec.WithScheduleOf(c.Spec, tg.spec); err != nil {
-			return err
-		}
-		c.Assignments = tg.where
-		c.Since = r.incarnation.Epoch
-		c.Incarnation++
-		return nil
-	}
+	change := func(c *store.Cluster) error { return r.replace(c, tg) }
 	if r.op == "" {
-		r.op, err = r.Term.Begin(ctx, store.Operation{Kind: r.kind, Cluster: r.cluster, Epoch: r.incarnation.Epoch, Phase: phase}, change)
+		r.op, err = r.begin(ctx, store.Operation{Kind: r.kind, Cluster: r.cluster, Epoch: r.incarnation.Epoch, Phase: phase}, change)
 		return err
 	}
 	if err := r.advance(ctx, phase); err != nil {
@@ -232,6 +250,32 @@ func (r *raising) record(ctx context.Context, tg target) error {
 	return r.Term.Surely(ctx, func(ctx context.Context) error {
 		return r.Store.UpdateCluster(ctx, r.Term.Fence(), r.cluster, change)
 	})
+}
+
+// replace changes the record of the cluster to that of the latest attempt. From then on, the nodes no longer
+// get leases for guests of earlier incarnations.
+func (r *raising) replace(c *store.Cluster, tg target) (err error) {
+	if c.Spec, err = spec.WithPoliciesOf(c.Spec, tg.spec); err != nil {
+		return err
+	}
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return err
+	}
+	now := r.Clock.Now()
+	if r.automatic && r.op == "" {
+		c.Recovery.Attempts, c.Recovery.Tried = c.Recovery.Attempts+1, now
+	}
+	if c.ShouldRun() { // records of earlier versions say so only by their state
+		c.Desired = api.ClusterState_CLUSTER_STATE_RUNNING
+	}
+	r.incarnation.Fencing = s.Policies.Fencing()
+	c.EndIncarnation(now)
+	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STARTING, ""
+	c.Assignments, c.Fencing, c.Replaced = tg.Where, r.incarnation.Fencing, max(c.Fencing, c.Replaced)
+	c.Since, c.Lineage = r.incarnation.Epoch, c.NextLineage(tg.checkpoint)
+	c.Incarnation++
+	return nil
 }
 
 // touch records that guests of an earlier incarnation are about to be ended. From then on there is
@@ -267,7 +311,7 @@ func (r *raising) intent(tg target) ([]byte, error) {
 		return nil, fault.Wrap(fault.Internal, err, "encode the request")
 	}
 	phase, err := json.Marshal(intent{
-		Epoch: r.incarnation.Epoch, Checkpoint: tg.checkpoint, Request: request, Before: r.before, Touched: r.touched,
+		Epoch: r.incarnation.Epoch, Checkpoint: tg.checkpoint, Oldest: tg.oldest, Request: request, Before: r.before, Touched: r.touched,
 	})
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the intent")
@@ -318,12 +362,13 @@ func (r *raising) warn(step, problem string, cause error) {
 
 // clear ends the guests that an earlier incarnation of the cluster may have left, on every
 // node that answers. It must succeed on the nodes that will run new guests. On other nodes
-// a failure is only noted, because agents refuse frames from an older incarnation.
-func (r *raising) clear(ctx context.Context, tg target) error {
+// a failure is only noted, because agents refuse frames from an older incarnation. clear
+// returns these nodes.
+func (r *raising) clear(ctx context.Context, tg target) (unended []string, err error) {
 	r.p(&api.Event{Step: deploy.StepDestroy})
 	var needed, others []deploy.Node
 	for _, v := range r.seen.Usable() {
-		if slices.ContainsFunc(tg.parts, func(part deploy.Part) bool { return part.Node.Name == v.Info.GetName() }) {
+		if slices.ContainsFunc(tg.Parts, func(part deploy.Part) bool { return part.Node.Name == v.Info.GetName() }) {
 			needed = append(needed, v.Place())
 		} else {
 			others = append(others, v.Place())
@@ -335,14 +380,15 @@ func (r *raising) clear(ctx context.Context, tg target) error {
 		defer close(rest)
 		failed = r.Deployer.DestroyEach(ctx, r.incarnation, others)
 	}()
-	err := r.Deployer.Destroy(ctx, r.incarnation, needed)
+	err = r.Deployer.Destroy(ctx, r.incarnation, needed)
 	<-rest
 	for i, err := range failed {
 		if err != nil {
 			r.left(others[i].Name, text.OneLine(err))
+			unended = append(unended, others[i].Name)
 		}
 	}
-	return err
+	return unended, err
 }
 
 // hold protects the target's checkpoint or base images from pruning. A repository that cannot
@@ -381,7 +427,11 @@ func (r *raising) succeed() error {
 		return err
 	}
 	return r.Term.End(r.cluster, r.op, func(c *store.Cluster) error {
-		c.Checkpoints = c.Checkpoints.Forgiven()
+		c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, r.Clock.Now()
+		c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
+		if !r.automatic {
+			c.Recovery = store.Recovery{}
+		}
 		return settle(api.ClusterState_CLUSTER_STATE_RUNNING, "")(c)
 	})
 }

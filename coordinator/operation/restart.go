@@ -9,8 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"fermata/coordinator/assign"
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/record"
+	"fermata/coordinator/recovery"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -25,6 +27,7 @@ type restart struct {
 	req    *api.RestartRequest
 	from   uint64 // epoch of the requested checkpoint; 0: the newest intact one
 	newest uint64 // newest epoch to consider if from is 0; 0: no limit
+	oldest uint64 // likewise
 
 	candidates []uint64 // epochs still to try, in order
 	source     *source  // set by plan
@@ -38,6 +41,7 @@ type source struct {
 	spec   *spec.Spec
 	target target
 	disks  map[string][]*api.DiskReport // by guest
+	taken  time.Time
 }
 
 // Restart restarts a cluster from a checkpoint. It needs only the repository: if the store
@@ -60,6 +64,17 @@ func (r *Runner) Restart(ctx context.Context, req *api.RestartRequest, p Progres
 		}
 	}
 	return r.do(ctx, store.Restart, o.cluster, "", o)
+}
+
+// Move ends the guests of a cluster and places them anew, from its newest checkpoint. It uses none that is
+// older than oldest.
+func (r *Runner) Move(ctx context.Context, cluster string, oldest uint64, p Progress) (*api.Event, error) {
+	o, err := r.restarting(&api.RestartRequest{Cluster: cluster, Rollback: true}, p)
+	if err != nil {
+		return nil, err
+	}
+	o.oldest = oldest
+	return r.do(ctx, store.Restart, cluster, "", &conditional{restart: o, holds: func(c store.Cluster) bool { return c.Since < oldest }})
 }
 
 // rehearse does a dry run. It changes nothing, so it does not claim the cluster.
@@ -98,7 +113,7 @@ func (r *Runner) reviveRestart(rec store.Operation) (operation, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.newest = in.Checkpoint
+	o.newest, o.oldest = in.Checkpoint, in.Oldest
 	o.resume(rec, in)
 	return o, nil
 }
@@ -132,6 +147,9 @@ func (r *restart) choose(ctx context.Context) (err error) {
 		return err
 	}
 	if err := r.checkIdle(ctx); err != nil {
+		return err
+	}
+	if err := r.checkFenceable(ctx); err != nil {
 		return err
 	}
 	return r.next(ctx)
@@ -170,9 +188,19 @@ func (r *restart) epochs(ctx context.Context) ([]uint64, error) {
 	if err != nil {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(epoch uint64) bool { return r.newest != 0 && epoch > r.newest })
+	all = slices.DeleteFunc(all, func(epoch uint64) bool { return r.newest != 0 && epoch > r.newest || epoch < r.oldest })
 	if len(all) == 0 {
-		return nil, fault.New(fault.NotFound, "cluster %s has no checkpoint", r.cluster)
+		return nil, fault.New(fault.NotFound, "cluster %s has %w", r.cluster, recovery.ErrNoCheckpoint)
+	}
+	if !r.automatic {
+		return all, nil
+	}
+	c, err := r.Store.Cluster(ctx, r.cluster)
+	if err != nil {
+		return nil, err
+	}
+	if all = slices.DeleteFunc(all, func(epoch uint64) bool { return !c.Continues(epoch) }); len(all) == 0 {
+		return nil, fault.New(fault.NotFound, "cluster %s has %w of its present run", r.cluster, recovery.ErrNoCheckpoint)
 	}
 	return all, nil
 }
@@ -216,7 +244,7 @@ func (r *restart) run(ctx context.Context) (*api.Event, error) {
 	if err != nil {
 		return nil, err
 	}
-	report.Warnings = r.warnings
+	report.Warnings = append(report.Warnings, r.warnings...)
 	return &api.Event{Result: &api.Event_Restart{Restart: report}}, nil
 }
 
@@ -258,7 +286,7 @@ func (r *restart) try(ctx context.Context, epoch uint64) (*api.RestartReport, er
 	if err != nil {
 		err = fmt.Errorf("restart from %s: %w", record.ID(r.cluster, epoch), err)
 		if fault.ClassOf(err) == fault.Corrupt && r.op != "" {
-			err = errors.Join(err, r.Deployer.Destroy(r.Term.Context(), r.incarnation, partNodes(src.target.parts)))
+			err = errors.Join(err, r.Deployer.Destroy(r.Term.Context(), r.incarnation, partNodes(src.target.Parts)))
 		}
 		return nil, err
 	}
@@ -277,7 +305,7 @@ func (r *restart) try(ctx context.Context, epoch uint64) (*api.RestartReport, er
 func (r *restart) report(src *source) *api.RestartReport {
 	return &api.RestartReport{
 		CheckpointId: record.ID(r.cluster, src.target.checkpoint), DryRun: r.req.GetDryRun(),
-		Skipped: r.skipped, Plan: assignments(src), NotEnded: r.notEnded,
+		Skipped: r.skipped, Plan: assignments(src), NotEnded: r.notEnded, Warnings: src.target.Notes,
 	}
 }
 
@@ -323,15 +351,14 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
 	}
-	if err := r.checkMachines(ctx, s); err != nil {
+	if err := r.reconcile(ctx, s); err != nil {
 		return nil, err
 	}
 	if err := r.checkClocks(s); err != nil {
 		return nil, err
 	}
-	tg := target{spec: m.Spec, checkpoint: epoch}
-	tg.parts, tg.where, err = place(s, r.seen, restriction{on: r.req.GetOn(), nodes: r.req.GetNodes(), replaces: name})
-	if err != nil {
+	tg := target{spec: m.Spec, checkpoint: epoch, oldest: r.oldest}
+	if tg.Layout, err = assign.Guests(s, r.seen, assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes()}); err != nil {
 		return nil, err
 	}
 	images := make(map[string]*api.GuestImage, len(m.Guests))
@@ -339,8 +366,8 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 		images[g.Name] = record.Image(g)
 		images[g.Name].Checkpoint = record.ID(name, epoch)
 	}
-	for i := range tg.parts {
-		for _, g := range tg.parts[i].Guests {
+	for i := range tg.Parts {
+		for _, g := range tg.Parts[i].Guests {
 			image := images[g.GetName()]
 			if image == nil {
 				return nil, fault.New(fault.Corrupt, "checkpoint %s has no image of guest %s", record.ID(name, epoch), g.GetName())
@@ -348,11 +375,11 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 			if err := record.RestoreBases(g, image); err != nil {
 				return nil, fmt.Errorf("checkpoint %s: %w", record.ID(name, epoch), err)
 			}
-			tg.parts[i].Images = append(tg.parts[i].Images, image)
+			tg.Parts[i].Images = append(tg.Parts[i].Images, image)
 		}
-		tg.parts[i].Packs = m.Packs
+		tg.Parts[i].Packs = m.Packs
 	}
-	return &source{spec: s, target: tg, disks: record.Disks(m)}, nil
+	return &source{spec: s, target: tg, disks: record.Disks(m), taken: time.Unix(0, m.CreatedUnixNS)}, nil
 }
 
 // checkClocks refuses to step the clocks of guests without a guest agent.
@@ -373,9 +400,9 @@ func (r *restart) checkClocks(s *spec.Spec) error {
 		strings.Join(mute, ", "))
 }
 
-// checkMachines compares the machines in the checkpoint with those in the cluster's current
-// specification, if the cluster exists.
-func (r *restart) checkMachines(ctx context.Context, then *spec.Spec) error {
+// reconcile compares the machines in the checkpoint with those in the cluster's current
+// specification, if the cluster exists, and gives then its current policies.
+func (r *restart) reconcile(ctx context.Context, then *spec.Spec) error {
 	c, err := r.Store.Cluster(ctx, r.cluster)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
@@ -387,7 +414,8 @@ func (r *restart) checkMachines(ctx context.Context, then *spec.Spec) error {
 	if err != nil {
 		return err
 	}
-	return sameMachines(now, then)
+	then.Policies.Inherit(now.Policies)
+	return spec.SameMachines(now, then)
 }
 
 // prepareRecord makes sure that the cluster has a record, and decides whether it can be
@@ -404,7 +432,7 @@ func (r *restart) prepareRecord(ctx context.Context, src *source) error {
 	if !known {
 		return r.storeCluster(ctx, r.cluster, src.target.spec, time.Now())
 	}
-	next, err := spec.WithScheduleOf(c.Spec, src.target.spec)
+	next, err := spec.WithPoliciesOf(c.Spec, src.target.spec)
 	switch {
 	case err != nil:
 		return err
@@ -421,7 +449,7 @@ func assignments(src *source) []*api.Assignment {
 	var plan []*api.Assignment
 	for _, g := range src.spec.GuestSpecs() {
 		plan = append(plan, &api.Assignment{
-			Guest: g.GetName(), Node: src.target.where[g.GetName()], MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),
+			Guest: g.GetName(), Node: src.target.Where[g.GetName()], MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),
 			Disks: src.disks[g.GetName()],
 		})
 	}

@@ -10,7 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -18,9 +18,11 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/history"
 	"fermata/coordinator/hold"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/rounds"
+	"fermata/coordinator/site"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -39,18 +41,20 @@ type Progress func(*api.Event)
 // quiet discards progress events.
 func quiet(*api.Event) {}
 
-// Config holds what operations need. All fields are required.
+// Config holds what operations need. All fields but FenceCommand are required.
 type Config struct {
-	Term     *term.Term
-	Store    store.Store
-	Nodes    *inventory.Registry
-	Deployer *deploy.Deployer
-	Rounds   *rounds.Driver
-	Archive  *archive.Archive
-	Status   *status.Reader
-	LeaseTTL time.Duration   // how long a node counts as alive after it last registered
-	Clock    clockwork.Clock // dates checkpoints for the schedule
-	Logger   hclog.Logger
+	Term         *term.Term
+	Store        store.Store
+	Nodes        *inventory.Registry
+	Deployer     *deploy.Deployer
+	Rounds       *rounds.Driver
+	Archive      *archive.Archive
+	Status       *status.Reader
+	History      *history.History
+	FenceCommand site.Command    // cuts off the node whose name it gets; without arguments: there is none
+	LeaseTTL     time.Duration   // how long a node counts as alive after it last registered
+	Clock        clockwork.Clock // dates checkpoints for the schedule
+	Logger       hclog.Logger
 }
 
 // Runner runs the operations of one term.
@@ -60,21 +64,11 @@ type Runner struct {
 	Config // immutable
 
 	aside chan struct{} // buffered 1; receives a value when a round was set aside
-
-	mu      sync.Mutex
-	running map[*running]bool // including operations that wait for their cluster; guarded by mu
-}
-
-// running is an operation that can be cancelled.
-type running struct {
-	kind    store.Kind
-	cluster string
-	cancel  context.CancelCauseFunc
 }
 
 // New returns the runner for a term. Call Adopt before any other method.
 func New(cfg Config) *Runner {
-	return &Runner{Config: cfg, aside: make(chan struct{}, 1), running: map[*running]bool{}}
+	return &Runner{Config: cfg, aside: make(chan struct{}, 1)}
 }
 
 func (r *Runner) holds() hold.Holds {
@@ -118,34 +112,44 @@ func (r *Runner) claim(ctx context.Context, kind store.Kind, cluster string, w t
 // do plans and runs an operation for an operator. id is empty unless the request can be
 // repeated.
 func (r *Runner) do(ctx context.Context, kind store.Kind, cluster, id string, o operation) (*api.Event, error) {
-	ctx, forget := r.cancellable(ctx, kind, cluster)
-	defer forget()
-	return r.perform(ctx, kind, cluster, term.Work{ID: id, Text: string(kind)}, o)
+	return r.perform(ctx, kind, &api.Operation{Id: id, Kind: string(kind), Cluster: cluster}, term.Work{ID: id, Text: string(kind)}, o)
 }
 
-// perform claims the cluster for an operation, and plans and runs it. If the operation fails
-// and the store still holds its record, perform has it recovered, so that it does not block
+// perform claims the cluster for an operation, and plans and runs it. about describes it for the history. If the
+// operation fails and the store still holds its record, perform has it recovered, so that it does not block
 // the cluster until another coordinator leads.
-func (r *Runner) perform(ctx context.Context, kind store.Kind, cluster string, w term.Work, o operation) (*api.Event, error) {
-	end, err := r.claim(ctx, kind, cluster, w)
-	if err != nil {
-		return nil, err
-	}
-	if err := o.plan(ctx); err != nil {
-		end()
-		return nil, err
-	}
-	result, err := o.run(ctx)
-	if err == nil {
-		end()
-		return result, nil
-	}
-	if _, runs, lookErr := r.lookUp(r.Term.Context(), cluster); runs || lookErr != nil {
-		r.recoverInBackground(cluster, end)
-		return nil, fault.WithHint(err, "the leading coordinator may still complete the command; see fermata cluster show "+cluster)
+func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operation, w term.Work, o operation) (result *api.Event, err error) {
+	cluster, ran, end := about.GetCluster(), false, func() {}
+	err = r.History.Run(ctx, about, func(ctx context.Context) (history.Result, error) {
+		release, err := r.claim(ctx, kind, cluster, w)
+		if err != nil {
+			return history.Result{}, err
+		}
+		end = release
+		if err = o.plan(ctx); err == nil {
+			ran = true
+			result, err = o.run(ctx)
+		}
+		return summary(result), err
+	})
+	if err != nil && ran {
+		if left, runs, lookErr := r.lookUp(r.Term.Context(), cluster); runs || lookErr != nil {
+			if !runs {
+				left = store.Operation{ID: about.GetId(), Kind: kind, Cluster: cluster, By: about.GetBy(), Started: time.Now()}
+			}
+			r.recoverInBackground(left, end)
+			return nil, fault.WithHint(err, "the leading coordinator may still complete the command; see fermata cluster show "+cluster)
+		}
 	}
 	end()
-	return nil, err
+	return result, err
+}
+
+// begin stores that the operation of ctx runs; see term.Term.Begin.
+func (r *Runner) begin(ctx context.Context, op store.Operation, change func(*store.Cluster) error) (id string, err error) {
+	asker := history.Current(ctx)
+	op.ID, op.By = asker.ID, asker.By
+	return r.Term.Begin(ctx, op, change)
 }
 
 // Adopt takes over the operations that an earlier leader left unfinished. It claims their
@@ -172,32 +176,48 @@ func (r *Runner) Adopt(ctx context.Context) error {
 		if err != nil {
 			return err // a defect: the store holds only one operation per cluster
 		}
-		r.recoverInBackground(op.Cluster, end)
+		r.recoverInBackground(op, end)
 	}
 	r.settleInBackground()
 	return nil
 }
 
 // recoverInBackground retries the recovery of a cluster's operation until it succeeds or the
-// term ends. It then calls end, which gives up the caller's claim on the cluster.
-func (r *Runner) recoverInBackground(cluster string, end func()) {
+// term ends. It then calls end, which gives up the caller's claim on the cluster. It returns when the
+// history lists the operation as running.
+func (r *Runner) recoverInBackground(op store.Operation, end func()) {
+	kind, _, _ := strings.Cut(op.ID, "-")
+	about := &api.Operation{Id: op.ID, Kind: kind, Cluster: op.Cluster, By: op.By, BegunUnixNs: op.Started.UnixNano()}
+	listed := make(chan struct{})
 	recovers := r.Term.Go(func() {
 		defer end()
-		ctx := r.Term.Context()
-		_ = wait.Until(ctx, recoverRetry, func() (bool, error) {
-			begun := time.Now()
-			err := r.recoverStored(ctx, cluster)
-			if err == nil {
-				r.Logger.Info("operation recovered", "cluster", cluster, "elapsed", time.Since(begun))
-			} else if ctx.Err() == nil {
-				r.Logger.Error("cannot recover operation, retrying", "cluster", cluster, "error", err)
+		// If the term ends first, the successor recovers the operation.
+		_ = r.History.Run(r.Term.Context(), about, func(context.Context) (history.Result, error) {
+			close(listed)
+			ctx := r.Term.Context() // it cannot be cancelled
+			if err := wait.Until(ctx, recoverRetry, func() (bool, error) { return r.tryRecovery(ctx, op.Cluster), nil }); err != nil {
+				return history.Result{}, err
 			}
-			return err == nil, nil
-		}) // if the term ends first, the successor recovers the operation
+			return r.outcome(ctx, op)
+		})
 	})
 	if !recovers {
 		end()
+		return
 	}
+	<-listed
+}
+
+// tryRecovery tries once to recover the operation of a cluster, and reports whether that has succeeded.
+func (r *Runner) tryRecovery(ctx context.Context, cluster string) bool {
+	begun := time.Now()
+	err := r.recoverStored(ctx, cluster)
+	if err == nil {
+		r.Logger.Info("operation recovered", "cluster", cluster, "elapsed", time.Since(begun))
+	} else if ctx.Err() == nil {
+		r.Logger.Error("cannot recover operation, retrying", "cluster", cluster, "error", err)
+	}
+	return err == nil
 }
 
 func (r *Runner) recoverStored(ctx context.Context, cluster string) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
 
+	"fermata/coordinator/history"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/store/memstore"
@@ -42,8 +43,13 @@ func newRunner(t *testing.T) *Runner {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	tm := term.New(ctx, s, f)
+	h, err := history.Open(ctx, history.Config{Term: tm, Store: s, Logger: log})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r := New(Config{
-		Term: term.New(ctx, s, f), Store: s, Status: status.New(status.Config{Store: s, Clock: clock, Logger: log}), Clock: clock, Logger: log,
+		Term: tm, Store: s, History: h, Status: status.New(status.Config{Store: s, Clock: clock, Logger: log}), Clock: clock, Logger: log,
 	})
 	t.Cleanup(func() {
 		cancel()

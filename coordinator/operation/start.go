@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/assign"
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -140,8 +141,7 @@ func (s *start) choose(ctx context.Context) error {
 		return err
 	}
 	s.target.spec = c.Spec
-	s.target.parts, s.target.where, err = place(guests, s.seen, restriction{on: s.req.GetOn(), replaces: s.cluster})
-	if err != nil {
+	if s.target.Layout, err = assign.Guests(guests, s.seen, assign.Wishes{On: s.req.GetOn()}); err != nil {
 		return err
 	}
 	if err := s.findImages(ctx); err != nil {
@@ -193,7 +193,7 @@ func (s *start) boot(ctx context.Context) error {
 	if err != nil {
 		return s.failed(ctx, err)
 	}
-	s.Logger.Info("cluster started", "cluster", s.cluster, "epoch", s.incarnation.Epoch, "guests", len(s.target.where), "elapsed", time.Since(s.begun))
+	s.Logger.Info("cluster started", "cluster", s.cluster, "epoch", s.incarnation.Epoch, "guests", len(s.target.Where), "elapsed", time.Since(s.begun))
 	return nil
 }
 

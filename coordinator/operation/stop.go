@@ -39,8 +39,10 @@ func (s *stop) plan(ctx context.Context) (err error) {
 
 func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	begun, lasts := time.Now(), s.Term.Context()
-	id, err := s.Term.Begin(ctx, store.Operation{Kind: store.Stop, Cluster: s.name}, func(c *store.Cluster) error {
+	id, err := s.begin(ctx, store.Operation{Kind: store.Stop, Cluster: s.name}, func(c *store.Cluster) error {
 		c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STOPPING, ""
+		c.Desired, c.Recovery = api.ClusterState_CLUSTER_STATE_STOPPED, store.Recovery{}
+		c.EndIncarnation(s.Clock.Now())
 		return nil
 	})
 	if err != nil {

@@ -8,19 +8,29 @@ import (
 
 // room is the state of one node while a plan is being made.
 type room struct {
-	name  string
-	free  uint64
-	cpus  uint64 // at least 1
-	vcpus uint64
-	used  bool // a guest of this plan is there
-} // the plan has placed a guest there
+	name   string
+	free   uint64
+	cpus   uint64 // at least 1
+	vcpus  uint64
+	guests int // of this plan
+}
+
+func roomsOf(nodes []Node) (rooms []*room, byName map[string]*room) {
+	byName = map[string]*room{}
+	for _, n := range nodes {
+		r := &room{name: n.Name, free: n.MemoryFree, cpus: max(uint64(n.CPUs), 1), vcpus: uint64(n.VCPUs)}
+		rooms = append(rooms, r)
+		byName[n.Name] = r
+	}
+	return rooms, byName
+}
 
 func (r *room) fits(g Guest) bool { return g.Memory <= r.free }
 
 func (r *room) put(g Guest) {
 	r.free -= g.Memory
 	r.vcpus += uint64(g.VCPUs)
-	r.used = true
+	r.guests++
 }
 
 // chooser picks a room for g from those that have space for it. There is at least one.
@@ -29,13 +39,7 @@ type chooser func(rooms []*room, g Guest) *room
 // place first places the guests that are bound to a node. It then places the others, the
 // largest first, because they are the hardest to place.
 func place(nodes []Node, guests []Guest, fixed map[string]string, choose chooser) (map[string]string, Misfits) {
-	rooms := make([]*room, 0, len(nodes))
-	byName := map[string]*room{}
-	for _, n := range nodes {
-		r := &room{name: n.Name, free: n.MemoryFree, cpus: max(uint64(n.CPUs), 1), vcpus: uint64(n.VCPUs)}
-		rooms = append(rooms, r)
-		byName[n.Name] = r
-	}
+	rooms, byName := roomsOf(nodes)
 	order := slices.Clone(guests)
 	slices.SortFunc(order, func(a, b Guest) int {
 		return cmp.Or(
@@ -103,7 +107,7 @@ func pack(rooms []*room, g Guest) *room {
 	return slices.MinFunc(rooms, func(a, b *room) int {
 		return cmp.Or(
 			compareBool(b.suffices(g), a.suffices(g)),
-			compareBool(b.used, a.used),
+			compareBool(b.guests > 0, a.guests > 0),
 			// This opens another node, and the largest one takes the most guests.
 			compareUnused(a, b),
 			cmp.Compare(a.free, b.free),
@@ -115,11 +119,19 @@ func pack(rooms []*room, g Guest) *room {
 // needs at most 11/9 of the minimum number of nodes, plus a constant (Johnson 1973).
 func firstFit(rooms []*room, _ Guest) *room { return rooms[0] }
 
+// apart lets choose pick among the nodes that have the fewest guests of this plan.
+func apart(choose chooser) chooser {
+	return func(rooms []*room, g Guest) *room {
+		fewest := slices.MinFunc(rooms, func(a, b *room) int { return cmp.Compare(a.guests, b.guests) }).guests
+		return choose(slices.DeleteFunc(slices.Clone(rooms), func(r *room) bool { return r.guests > fewest }), g)
+	}
+}
+
 // suffices reports whether there is a processor for every virtual one.
 func (r *room) suffices(g Guest) bool { return r.vcpus+uint64(g.VCPUs) <= r.cpus }
 
 func compareUnused(a, b *room) int {
-	if a.used || b.used {
+	if a.guests > 0 || b.guests > 0 {
 		return 0
 	}
 	return cmp.Compare(b.free, a.free)

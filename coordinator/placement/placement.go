@@ -34,10 +34,11 @@ type Guest struct {
 	Unfit  []string // nodes on which it cannot run
 }
 
-// Restrictions are an operator's wishes for one start or restart.
+// Restrictions are an operator's wishes for a placement.
 type Restrictions struct {
-	On    map[string]string // node for each guest; overrides the guest's pin
-	Nodes []string          // the only nodes to use; empty: all
+	On           map[string]string // node for each guest; overrides the guest's pin
+	Nodes        []string          // the only nodes to use; empty: all
+	AntiAffinity spec.AntiAffinity
 }
 
 // Assignment places one guest on a node.
@@ -90,11 +91,23 @@ func Plan(nodes []Node, guests []Guest, policy spec.Policy, r Restrictions) ([]A
 	if policy == spec.Pack {
 		choose = pack
 	}
+	fallBack := firstFit
+	if r.AntiAffinity != "" {
+		choose, fallBack = apart(choose), apart(firstFit)
+	}
 	where, misfits := place(allowed, guests, fixed, choose)
-	if len(misfits) > 0 {
+	if len(misfits) > 0 || r.AntiAffinity != "" && len(shared(where)) > 0 {
 		// Spreading the load evenly may leave gaps that are too small for the remaining
 		// guests.
+		if other, left := place(allowed, guests, fixed, fallBack); len(misfits) > 0 || len(left) == 0 && len(shared(other)) == 0 {
+			where, misfits = other, left
+		}
+	}
+	if len(misfits) > 0 && r.AntiAffinity == spec.Preferred {
 		where, misfits = place(allowed, guests, fixed, firstFit)
+	}
+	if together := shared(where); len(misfits) == 0 && len(together) > 0 && r.AntiAffinity == spec.Required {
+		return nil, fault.New(fault.NoSpace, "each guest needs a node of its own (anti_affinity), but %s", strings.Join(together, ", and "))
 	}
 	if len(misfits) > 0 {
 		return nil, fault.Wrap(fault.NoSpace, misfits, "")

@@ -25,9 +25,10 @@ import (
 
 // Keys of manifest.Stats.TimingsUS.
 const (
-	timingSkew    = "skew"
-	timingResumed = "resumed"
-	timingDurable = "durable"
+	timingSkew     = "skew"
+	timingResumed  = "resumed"
+	timingDurable  = "durable"
+	timingEstimate = "estimate"
 )
 
 // Taken holds everything that goes into the manifest of a new checkpoint.
@@ -46,8 +47,9 @@ type Taken struct {
 	Unrecorded       []string // networks that are bridges of the nodes
 	OffFabric        []string // guests with networks of their own
 
-	Begun   time.Time // when the operator's request arrived
-	Resumed time.Time // when all guests ran again
+	Begun    time.Time     // when the operator's request arrived
+	Resumed  time.Time     // when all guests ran again
+	Estimate time.Duration // of the time from Begun until the checkpoint is durable; 0: none
 }
 
 // summary is the manifest's report, which package manifest does not interpret.
@@ -73,6 +75,9 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 		Stats: manifest.Stats{TimingsUS: map[string]uint64{
 			timingResumed: micros(t.Resumed.Sub(t.Begun)),
 		}},
+	}
+	if t.Estimate > 0 {
+		m.Stats.TimingsUS[timingEstimate] = micros(t.Estimate)
 	}
 	sum := summary{Cut: t.Cut.String(), Request: t.Request}
 	var stops []int64

@@ -43,6 +43,17 @@ func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 	return max(best, 2*cost) // if failures are that frequent, leave the guests some time of their own
 }
 
+// IntervalOf returns the interval of a cluster with the schedule s.
+//
+// A mean time between failures that is learnt begins as spec.DefaultMTBF, as if the cluster had once failed
+// after that time.
+func IntervalOf(s spec.Schedule, c store.Cluster, now time.Time) time.Duration {
+	if s.MTBF == spec.LearnMTBF {
+		s.MTBF = (spec.DefaultMTBF + c.Uptime(now)) / time.Duration(1+c.Reliability.Failures)
+	}
+	return Interval(s, c.Checkpoints.Cost)
+}
+
 // Phase returns the place of a cluster among all clusters, from 0 to 1.
 func Phase(cluster string) float64 {
 	h := fnv.New32a()

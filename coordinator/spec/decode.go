@@ -78,6 +78,9 @@ func decodeSpec(root place) *Spec {
 	} else {
 		missing(root, "guests")
 	}
+	if why := s.unrecoverable(); why != "" {
+		f["policies"].problem("%s", why)
+	}
 	return s
 }
 
@@ -128,14 +131,20 @@ func (p place) outside() outside.Policy {
 }
 
 func (s *Spec) decodePlacement(at place) {
-	f, _ := at.fields("policy")
+	f, _ := at.fields("policy", "anti_affinity")
+	if p, given := f["anti_affinity"]; given {
+		if word := p.oneOf("none", string(Preferred), string(Required)); word != "none" {
+			s.AntiAffinity = AntiAffinity(word)
+		}
+	}
 	if p, given := f["policy"]; given {
 		s.Policy = Policy(p.oneOf(string(Spread), string(Pack)))
 	}
 }
 
 func (s *Spec) decodePolicies(at place) {
-	f, _ := at.fields("pause_budget", "skew_budget", "outside", "checkpoint")
+	f, _ := at.fields("pause_budget", "skew_budget", "outside", "checkpoint", "recovery", "fence")
+	s.Policies.decodeRecovery(f)
 	if p, given := f["pause_budget"]; given {
 		s.Policies.PauseBudget = p.duration(minPauseBudget, maxPauseBudget)
 	}
@@ -151,7 +160,7 @@ func (s *Spec) decodePolicies(at place) {
 }
 
 // templateKeys are the keys of defaults. A guest can have the same keys.
-var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "excluded_memory"}
+var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "excluded_memory"}
 
 // guestKeys are the keys of one entry of guests.
 var guestKeys = append([]string{"name", "count", "prefix", "adopt"}, templateKeys...)

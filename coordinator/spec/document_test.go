@@ -15,7 +15,7 @@ import (
 // reference is the document that lists all keys.
 const reference = "../../docs/specification.md"
 
-// minimal has every mapping of a specification, with only the required keys. %[1]s to %[10]s stand
+// minimal has every mapping of a specification, with only the required keys. %[1]s to %[11]s stand
 // for further keys in each of them.
 const minimal = `
 name: c
@@ -28,7 +28,7 @@ guests:
     excluded_memory: [{start: 0x1000, size: 4KiB %[6]s}]
     %[3]s
 placement: {policy: spread %[7]s}
-policies: {outside: drop %[8]s, checkpoint: {every: 5m, keep: {last: 1 %[10]s} %[9]s}}
+policies: {outside: drop %[8]s, checkpoint: {every: 5m, keep: {last: 1 %[10]s} %[9]s}, recovery: {mode: ask %[11]s}}
 %[1]s
 `
 
@@ -45,6 +45,7 @@ var sections = []struct{ heading, path string }{
 	{"Policies", "policies"},
 	{"Regular checkpoints", "policies checkpoint"},
 	{"Checkpoints to keep", "policies checkpoint keep"},
+	{"Recovery", "policies recovery"},
 }
 
 // documented is an entry of the reference, such as "- `mtu` (576 to 9216, default `1500`): …".

@@ -26,7 +26,8 @@ type (
 		Bridge  string `yaml:"bridge,omitempty"`
 	}
 	filePlacement struct {
-		Policy string `yaml:"policy"`
+		Policy       string `yaml:"policy"`
+		AntiAffinity string `yaml:"anti_affinity,omitempty"`
 	}
 	filePolicies struct {
 		PauseBudget string `yaml:"pause_budget"`
@@ -34,6 +35,8 @@ type (
 		Outside     string `yaml:"outside"`
 
 		Checkpoint *fileSchedule `yaml:"checkpoint,omitempty"`
+		Recovery   *fileRecovery `yaml:"recovery,omitempty"`
+		Fence      Fence         `yaml:"fence,omitempty"`
 	}
 	fileGuest struct {
 		Name    string     `yaml:"name"`
@@ -50,8 +53,9 @@ type (
 		NICs    []fileNIC  `yaml:"nics,omitempty"`
 		Node    string     `yaml:"node,omitempty"`
 
-		GuestAgent bool `yaml:"guest_agent,omitempty"`
-		GuestTool  bool `yaml:"guest_tool,omitempty"`
+		GuestAgent     bool `yaml:"guest_agent,omitempty"`
+		GuestTool      bool `yaml:"guest_tool,omitempty"`
+		WatchdogDevice bool `yaml:"watchdog_device,omitempty"`
 
 		ExcludedMemory []fileRange `yaml:"excluded_memory,omitempty"`
 	}
@@ -86,10 +90,10 @@ type (
 func (s *Spec) Encode() ([]byte, error) {
 	f := fileSpec{
 		Name:      s.Name,
-		Placement: filePlacement{Policy: string(s.Policy)},
+		Placement: filePlacement{Policy: string(s.Policy), AntiAffinity: string(s.AntiAffinity)},
 		Policies: filePolicies{
 			PauseBudget: s.Policies.PauseBudget.String(), SkewBudget: s.Policies.SkewBudget.String(), Outside: s.Policies.Outside.String(),
-			Checkpoint: fileScheduleOf(s.Policies.Checkpoint),
+			Checkpoint: fileScheduleOf(s.Policies.Checkpoint), Recovery: fileRecoveryOf(s.Policies.Recovery), Fence: s.Policies.Fence,
 		},
 	}
 	for _, n := range s.Networks {
@@ -133,7 +137,7 @@ func fileGuestOf(g *Guest) fileGuest {
 		Cmdline: escape(g.Cmdline),
 		Node:    g.Node,
 
-		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, ExcludedMemory: fileRanges(g.ExcludedMemory),
+		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice, ExcludedMemory: fileRanges(g.ExcludedMemory),
 	}
 	for _, d := range g.Disks {
 		disk := fileDisk{

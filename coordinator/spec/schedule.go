@@ -19,7 +19,7 @@ import (
 type Schedule struct {
 	Every Interval
 	// MTBF is the mean time between failures of the cluster, from which Auto computes the
-	// interval.
+	// interval, or LearnMTBF.
 	MTBF time.Duration
 	Keep prune.Retention // applied after each automatic checkpoint
 }
@@ -55,6 +55,18 @@ func (i Interval) String() string {
 // nodes. The interval depends only on its square root.
 const DefaultMTBF = 24 * time.Hour
 
+// LearnMTBF stands for the mean time between the failures that the coordinator has seen.
+const LearnMTBF time.Duration = -1
+
+const learn = "learn"
+
+func mtbfText(mtbf time.Duration) string {
+	if mtbf == LearnMTBF {
+		return learn
+	}
+	return mtbf.String()
+}
+
 const (
 	minInterval = time.Second // less than any checkpoint takes
 	maxInterval = 30 * 24 * time.Hour
@@ -84,7 +96,7 @@ func fileScheduleOf(s Schedule) *fileSchedule {
 	if s == (Schedule{}) {
 		return nil
 	}
-	return &fileSchedule{Every: s.Every.String(), MTBF: s.MTBF.String(), Keep: fileRetention{
+	return &fileSchedule{Every: s.Every.String(), MTBF: mtbfText(s.MTBF), Keep: fileRetention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
 	}}
 }
@@ -101,12 +113,19 @@ func decodeSchedule(at place) Schedule {
 		missing(at, "every")
 	}
 	if p, given := f["mtbf"]; given {
-		s.MTBF = p.duration(minMTBF, maxMTBF)
+		s.MTBF = p.mtbf()
 	}
 	if p, given := f["keep"]; given {
 		s.Keep = decodeRetention(p)
 	}
 	return s
+}
+
+func (p place) mtbf() time.Duration {
+	if s, ok := p.text(); !ok || s == learn {
+		return LearnMTBF
+	}
+	return p.duration(minMTBF, maxMTBF)
 }
 
 func (p place) interval() Interval {
@@ -138,28 +157,35 @@ func decodeRetention(at place) (keep prune.Retention) {
 
 // API returns the schedule in the form that operators get.
 func (s Schedule) API() *api.CheckpointSchedule {
-	return &api.CheckpointSchedule{Every: s.Every.String(), Mtbf: cmp.Or(s.MTBF, DefaultMTBF).String(), Keep: &api.Retention{
+	return &api.CheckpointSchedule{Every: s.Every.String(), Mtbf: mtbfText(cmp.Or(s.MTBF, DefaultMTBF)), Keep: &api.Retention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
 	}}
 }
 
 // ScheduleOf checks a schedule that an operator has sent. The rules are those for
 // specifications.
-func ScheduleOf(m *api.CheckpointSchedule) (Schedule, error) {
+func ScheduleOf(m *api.CheckpointSchedule) (s Schedule, err error) {
 	keep := m.GetKeep()
-	data, err := yaml.Marshal(fileSchedule{Every: m.GetEvery(), MTBF: m.GetMtbf(), Keep: fileRetention{
+	err = decodeSent(fileSchedule{Every: m.GetEvery(), MTBF: m.GetMtbf(), Keep: fileRetention{
 		Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled(),
-	}})
+	}}, func(at place) { s = decodeSchedule(at) })
+	return s, err
+}
+
+// decodeSent calls decode for a value that an operator has sent, as if it were part of a file. It
+// returns the problems that decode has found.
+func decodeSent(value any, decode func(place)) error {
+	data, err := yaml.Marshal(value)
 	if err != nil {
-		return Schedule{}, fault.Wrap(fault.Invalid, err, "schedule")
+		return fault.Wrap(fault.Invalid, err, "policy")
 	}
 	problems := &Problems{}
-	s := decodeSchedule(parse(data, problems))
+	decode(parse(data, problems))
 	var errs []error
 	for _, p := range problems.List {
 		errs = append(errs, errors.New(strings.TrimPrefix(p.Path+": "+p.Text, ": ")))
 	}
-	return s, fault.Wrap(fault.Invalid, errors.Join(errs...), "")
+	return fault.Wrap(fault.Invalid, errors.Join(errs...), "")
 }
 
 // WithSchedule returns the canonical specification with another schedule. A schedule that does not
@@ -176,9 +202,14 @@ func WithSchedule(canonical []byte, schedule Schedule) ([]byte, error) {
 	return s.Encode()
 }
 
-// WithScheduleOf returns the canonical specification next with the schedule of current. An
-// operator may have changed the schedule since a checkpoint stored next, or since a start read it.
-func WithScheduleOf(current, next []byte) ([]byte, error) {
+// Inherit copies the policies that operators can change while a cluster runs from current.
+func (p *Policies) Inherit(current Policies) {
+	p.Checkpoint, p.Recovery, p.Fence = current.Checkpoint, current.Recovery, current.Fence
+}
+
+// WithPoliciesOf returns the canonical specification next with the policies that it inherits from
+// current. An operator may have changed them since a checkpoint stored next, or since a start read it.
+func WithPoliciesOf(current, next []byte) ([]byte, error) {
 	if bytes.Equal(current, next) {
 		return next, nil
 	}
@@ -190,9 +221,9 @@ func WithScheduleOf(current, next []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
 	}
-	if now.Policies.Checkpoint == then.Policies.Checkpoint {
+	before := then.Policies
+	if then.Policies.Inherit(now.Policies); then.Policies == before {
 		return next, nil
 	}
-	then.Policies.Checkpoint = now.Policies.Checkpoint
 	return then.Encode()
 }

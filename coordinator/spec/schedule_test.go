@@ -41,12 +41,12 @@ func TestSchedule_SurvivesTheAPI(t *testing.T) {
 	}
 }
 
-// TestWithScheduleOf: a restart takes the machines from the checkpoint, but not its schedule.
-func TestWithScheduleOf(t *testing.T) {
+// TestWithPoliciesOf: a restart takes the machines from the checkpoint, but not its schedule.
+func TestWithPoliciesOf(t *testing.T) {
 	hourly := spec.Schedule{Every: spec.Interval(time.Hour), MTBF: spec.DefaultMTBF}
 	for _, now := range []spec.Schedule{{}, hourly} {
 		for _, then := range []spec.Schedule{{}, hourly} {
-			got, err := spec.WithScheduleOf(canonical(t, "64MiB", now), canonical(t, "128MiB", then))
+			got, err := spec.WithPoliciesOf(canonical(t, "64MiB", now), canonical(t, "128MiB", then))
 			if want := canonical(t, "128MiB", now); err != nil || string(got) != string(want) {
 				t.Errorf("%s\n%v; want\n%s", got, err, want)
 			}

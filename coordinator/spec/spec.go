@@ -72,13 +72,24 @@ const (
 	Pack   Policy = "pack"   // on as few nodes as possible
 )
 
+// AntiAffinity says whether each guest of a cluster gets a node of its own. Empty means that guests
+// may share nodes.
+type AntiAffinity string
+
+// The kinds of anti-affinity.
+const (
+	Preferred AntiAffinity = "preferred" // if there are enough nodes
+	Required  AntiAffinity = "required"  // otherwise the cluster does not start
+)
+
 // Spec is a complete cluster specification, as returned by Decode.
 type Spec struct {
-	Name     string
-	Networks []Network
-	Guests   []Guest // in the order of the file, which determines the index
-	Policy   Policy  // of placement
-	Policies Policies
+	Name         string
+	Networks     []Network
+	Guests       []Guest // in the order of the file, which determines the index
+	Policy       Policy  // of placement
+	AntiAffinity AntiAffinity
+	Policies     Policies
 }
 
 // Network is one layer-2 network of the cluster.
@@ -95,7 +106,8 @@ type Network struct {
 	Bridge string
 }
 
-// Policies limit the effects of a checkpoint on the cluster, and say when checkpoints are taken.
+// Policies limit the effects of a checkpoint on the cluster, and say what the coordinator does
+// without a command.
 type Policies struct {
 	// PauseBudget is how long a guest may be paused. A guest that is paused longer is
 	// resumed, and the checkpoint fails.
@@ -106,24 +118,27 @@ type Policies struct {
 	SkewBudget time.Duration
 	Outside    outside.Policy // default for uplinks without a policy
 	Checkpoint Schedule
+	Recovery   Recovery
+	Fence      Fence
 }
 
 // Guest is one virtual machine.
 type Guest struct {
-	Name        string
-	Accel       string // kvm, tcg or auto
-	Machine     string // versioned machine type
-	CPU         string // named CPU model
-	MemoryBytes uint64
-	VCPUs       uint32
-	Kernel      string // path on the node; empty: boot from the first disk
-	Initrd      string // path on the node
-	Cmdline     string
-	Disks       []Disk
-	NICs        []NIC
-	Node        string // the only node it may run on; empty: any
-	GuestAgent  bool   // the guest runs QEMU's guest agent
-	GuestTool   bool   // the guest has a port for fermata-guest
+	Name           string
+	Accel          string // kvm, tcg or auto
+	Machine        string // versioned machine type
+	CPU            string // named CPU model
+	MemoryBytes    uint64
+	VCPUs          uint32
+	Kernel         string // path on the node; empty: boot from the first disk
+	Initrd         string // path on the node
+	Cmdline        string
+	Disks          []Disk
+	NICs           []NIC
+	Node           string // the only node it may run on; empty: any
+	GuestAgent     bool   // the guest runs QEMU's guest agent
+	GuestTool      bool   // the guest has a port for fermata-guest
+	WatchdogDevice bool   // the guest has a device that ends it if it hangs
 
 	// ExcludedMemory is never read. A restart fills it with zeros. The ranges are whole pages of
 	// guest-physical memory, in the order of the file.
@@ -171,18 +186,19 @@ func (s *Spec) GuestSpecs() []*api.GuestSpec {
 	specs := make([]*api.GuestSpec, 0, len(s.Guests))
 	for _, g := range s.Guests {
 		a := &api.GuestSpec{
-			Name:        g.Name,
-			Accel:       g.Accel,
-			Machine:     g.Machine,
-			Cpu:         g.CPU,
-			MemoryBytes: g.MemoryBytes,
-			Vcpus:       g.VCPUs,
-			Kernel:      g.Kernel,
-			Initrd:      g.Initrd,
-			Cmdline:     g.Cmdline,
-			Adopt:       g.Adopt,
-			GuestAgent:  g.GuestAgent,
-			GuestTool:   g.GuestTool,
+			Name:           g.Name,
+			Accel:          g.Accel,
+			Machine:        g.Machine,
+			Cpu:            g.CPU,
+			MemoryBytes:    g.MemoryBytes,
+			Vcpus:          g.VCPUs,
+			Kernel:         g.Kernel,
+			Initrd:         g.Initrd,
+			Cmdline:        g.Cmdline,
+			Adopt:          g.Adopt,
+			GuestAgent:     g.GuestAgent,
+			GuestTool:      g.GuestTool,
+			WatchdogDevice: g.WatchdogDevice,
 		}
 		for _, r := range g.ExcludedMemory {
 			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})

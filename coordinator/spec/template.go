@@ -86,6 +86,9 @@ func decodeTemplate(f map[string]place) *template {
 	if p, given := f["guest_tool"]; given {
 		g.GuestTool = p.boolean()
 	}
+	if p, given := f["watchdog_device"]; given {
+		g.WatchdogDevice = p.boolean()
+	}
 	if p, given := f["excluded_memory"]; given {
 		g.ExcludedMemory = decodeRanges(p)
 	}

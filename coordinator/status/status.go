@@ -81,7 +81,10 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.C
 	for _, rec := range recs {
 		out := &api.Cluster{
 			Name: rec.Name, State: rec.State, Epoch: rec.Epoch, SpecYaml: rec.Spec,
-			Reason: rec.Reason, CreatedUnixNs: rec.Created.UnixNano(),
+			Reason: rec.Reason, CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
+		}
+		if rec.ShouldRun() {
+			out.DesiredState = api.ClusterState_CLUSTER_STATE_RUNNING
 		}
 		s, err := spec.Stored(rec.Name, rec.Spec)
 		if err != nil {
@@ -97,6 +100,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.C
 			out.State, out.Reason = condition(out.Guests, live)
 		}
 		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
+		out.Recovery = recoveryStatus(rec, s.Policies, r.cfg.Clock.Now())
 		out.Leftovers = inventory.Leftovers(rec, infos, live)
 		for _, node := range slices.Sorted(maps.Keys(live)) {
 			for _, u := range live[node].GetUplinks() {
@@ -186,6 +190,6 @@ func (r *Reader) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
 		return info, nil
 	}
 	fresh.Address, fresh.FabricAddress = info.GetAddress(), info.GetFabricAddress()
-	fresh.Alive, fresh.LastSeenUnixNs = info.GetAlive(), time.Now().UnixNano()
+	fresh.Alive, fresh.LastSeenUnixNs, fresh.Cordon = info.GetAlive(), time.Now().UnixNano(), info.GetCordon()
 	return fresh, nil
 }

@@ -7,6 +7,9 @@ type Checkpoints struct {
 	Last time.Time     // when the newest checkpoint was begun, automatic or not; zero: there is none
 	Cost time.Duration // how long a checkpoint takes until it is durable, averaged over the latest ones
 
+	// The same for checkpoints that read everything, and for those that read only changes.
+	Full, Incremental Estimate
+
 	Failures int       // automatic checkpoints that have failed in a row since Last
 	Tried    time.Time // when the latest of them failed, or something else went wrong; zero: nothing did since Last
 	Reason   string    // what went wrong
@@ -17,7 +20,18 @@ func (c Checkpoints) Taken(begun time.Time, cost time.Duration) Checkpoints {
 	if c.Cost > 0 {
 		cost = (3*c.Cost + cost) / 4
 	}
-	return Checkpoints{Last: begun, Cost: cost}
+	c.Last, c.Cost = begun, cost
+	return c.Forgiven()
+}
+
+// Measured returns the record with the cost of a checkpoint in one of the estimates.
+func (c Checkpoints) Measured(full bool, cost time.Duration) Checkpoints {
+	if full {
+		c.Full = c.Full.With(cost)
+	} else {
+		c.Incremental = c.Incremental.With(cost)
+	}
+	return c
 }
 
 // Failed returns the record after an automatic checkpoint that failed at this time.
@@ -35,4 +49,25 @@ func (c Checkpoints) Noted(at time.Time, reason string) Checkpoints {
 }
 
 // Forgiven returns the record without failures.
-func (c Checkpoints) Forgiven() Checkpoints { return Checkpoints{Last: c.Last, Cost: c.Cost} }
+func (c Checkpoints) Forgiven() Checkpoints {
+	c.Failures, c.Tried, c.Reason = 0, time.Time{}, ""
+	return c
+}
+
+// Estimate predicts a duration from earlier ones, as TCP does for round trips (RFC 6298). The zero value
+// knows none.
+type Estimate struct {
+	Mean      time.Duration `json:"mean_ns"`
+	Deviation time.Duration `json:"deviation_ns"`
+}
+
+// With returns the estimate after one more measurement.
+func (e Estimate) With(d time.Duration) Estimate {
+	if e == (Estimate{}) {
+		return Estimate{Mean: d, Deviation: d / 2}
+	}
+	return Estimate{Mean: (3*e.Mean + d) / 4, Deviation: (3*e.Deviation + (e.Mean - d).Abs()) / 4}
+}
+
+// Bound returns a duration that is rarely exceeded.
+func (e Estimate) Bound() time.Duration { return e.Mean + 2*e.Deviation }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,7 +21,11 @@ const (
 	MaxNodeBytes   = 1 << 20
 	MaxReasonBytes = 4 << 10
 	MaxAssignments = 1024
+	MaxEntryBytes  = 4 << 10
 )
+
+// MaxEntries is how many entries of each class the history keeps.
+const MaxEntries = 5000
 
 // minTTL is the shortest lease that every store can measure: leases of etcd last whole
 // seconds.
@@ -66,6 +71,8 @@ func (c *Cluster) Validate() error {
 		return tooLarge("reason of cluster "+c.Name, len(c.Reason), MaxReasonBytes)
 	case len(c.Checkpoints.Reason) > MaxReasonBytes:
 		return tooLarge("reason for a missing checkpoint of cluster "+c.Name, len(c.Checkpoints.Reason), MaxReasonBytes)
+	case len(c.Recovery.Failure)+len(c.Recovery.Reason) > 2*MaxReasonBytes:
+		return tooLarge("failure of cluster "+c.Name, len(c.Recovery.Failure)+len(c.Recovery.Reason), 2*MaxReasonBytes)
 	case len(c.Assignments) > MaxAssignments:
 		return invalid("cluster %s: %d assignments, at most %d", c.Name, len(c.Assignments), MaxAssignments)
 	}
@@ -142,6 +149,26 @@ func CheckNode(info *api.NodeInfo, ttl time.Duration) error {
 		return tooLarge("description of node "+info.GetName(), n, MaxNodeBytes)
 	}
 	return nil
+}
+
+// CheckEntry returns an error unless an entry can be stored in the history.
+func CheckEntry(e *api.HistoryEntry) error {
+	if e.GetNumber() == 0 {
+		return invalid("entry %s of the history has no number", e.GetKind())
+	}
+	if n := proto.Size(e); n > MaxEntryBytes {
+		return tooLarge("entry of the history", n, MaxEntryBytes)
+	}
+	return nil
+}
+
+// NewestEntries sorts entries by their numbers, and returns the last so many, or all if last is 0.
+func NewestEntries(all []*api.HistoryEntry, last int) []*api.HistoryEntry {
+	slices.SortFunc(all, func(a, b *api.HistoryEntry) int { return cmp.Compare(a.GetNumber(), b.GetNumber()) })
+	if last > 0 && len(all) > last {
+		return all[len(all)-last:]
+	}
+	return all
 }
 
 func tooLarge(what string, got, limit int) error {

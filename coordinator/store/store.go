@@ -1,5 +1,5 @@
 // Package store keeps the coordinator's durable state: its clusters, the operation that runs
-// on each of them, the epochs already used, and the registered nodes. There are two
+// on each of them, the epochs already used, the registered nodes, and the history. There are two
 // implementations: etcdstore for production, and memstore for unit tests of the coordinator.
 // Package storetest tests both against this contract.
 //
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"fermata/protocol/api"
+	"fermata/protocol/fencing"
 )
 
 // Reasons why a call is refused. They are wrapped with the object concerned and with a
@@ -57,7 +58,17 @@ type Cluster struct {
 	Since uint64
 	Epoch uint64 // last epoch used; changed by NextEpoch alone
 
+	// Desired is running or stopped, as an operator has last asked; see ShouldRun. State is what
+	// operations have achieved, and only the nodes know what has become of the guests since.
+	Desired api.ClusterState
+	Fencing fencing.Policy // of the current incarnation
+	// Replaced is the strictest policy of earlier incarnations whose guests may not be fenced yet.
+	Replaced fencing.Policy
+	Lineage  Lineage
+
 	Checkpoints Checkpoints
+	Recovery    Recovery
+	Reliability Reliability
 }
 
 // Kind is the kind of an operation.
@@ -81,6 +92,7 @@ type Operation struct {
 	Epoch   uint64 // of the round or start; 0: none
 	Phase   []byte // progress so far, encoded by the caller
 	Started time.Time
+	By      string // who has asked for it; see api.Operation
 }
 
 // Store keeps the coordinator's state.
@@ -135,13 +147,23 @@ type Store interface {
 	Settle(ctx context.Context, f Fence, cluster string, epoch uint64) error
 
 	// PutNode stores a node's description of itself. The node counts as alive until ttl has
-	// passed without another PutNode. The store sets LastSeenUnixNs and Alive of info. A
-	// call that changes nothing must not make the store grow.
+	// passed without another PutNode. The store sets LastSeenUnixNs, Alive and Cordon of
+	// info. A call that changes nothing must not make the store grow.
 	PutNode(ctx context.Context, f Fence, info *api.NodeInfo, ttl time.Duration) error
 	// Nodes returns every node that has ever registered, sorted by name.
 	Nodes(ctx context.Context) ([]*api.NodeInfo, error)
-	// ForgetNode removes a node until it registers again.
+	// CordonNode sets Cordon of a node that has registered. An empty reason removes the cordon.
+	CordonNode(ctx context.Context, f Fence, name, reason string) error
+	// ForgetNode removes a node, and its cordon, until it registers again.
 	ForgetNode(ctx context.Context, f Fence, name string) error
+
+	// PutEntry adds an entry to the history, under the number that the caller has given it. Maintain
+	// keeps the newest MaxEntries routine entries, and as many others. So frequent work does not
+	// displace rare events.
+	PutEntry(ctx context.Context, f Fence, e *api.HistoryEntry, routine bool) error
+	// Entries returns the entries with numbers above after, in their order. If last is not 0, it returns
+	// only the newest so many.
+	Entries(ctx context.Context, after uint64, last int) ([]*api.HistoryEntry, error)
 
 	// Maintain keeps the store small and its records of lost nodes accurate. The leader
 	// calls it every MaintainEvery.

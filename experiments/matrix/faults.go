@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -58,7 +56,7 @@ var faults = []fault{
 	{"repository read-only", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.EROFS) }},
 	{"repository full", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.ENOSPC) }},
 	{"node cut off", 20 * time.Second, func(ctx context.Context, b *rig) (func() error, error) {
-		return func() error { return b.link(context.WithoutCancel(ctx), "up") }, b.link(ctx, "down")
+		return func() error { return b.lab.Plug(context.WithoutCancel(ctx), faultyNode, true) }, b.lab.Plug(ctx, faultyNode, false)
 	}},
 }
 
@@ -89,19 +87,6 @@ func (b *rig) refuseWrites(errno syscall.Errno) (heal func() error, err error) {
 		b.disk.Rule(nil)
 		return nil
 	}, nil
-}
-
-// link sets the network link of the faulty node up or down, at its end in the lab's own namespace.
-func (b *rig) link(ctx context.Context, state string) error {
-	pid, err := b.lab.CoordinatorPID()
-	if err != nil {
-		return err
-	}
-	out, err := exec.CommandContext(ctx, "nsenter", "-t", fmt.Sprint(pid), "-n", "ip", "link", "set", faultyCable, state).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("set %s %s: %w: %s", faultyCable, state, err, strings.TrimSpace(string(out)))
-	}
-	return nil
 }
 
 // awaitStopped waits until a signal has stopped a process, or until ended is closed. It reports

@@ -24,10 +24,8 @@ const (
 	guestCount  = 2
 	memoryMiB   = guests.MinMemoryMiB
 
-	// faultyNode is the node on which faults occur, and faultyCable the lab's end of its
-	// network link.
-	faultyNode  = "n2"
-	faultyCable = "node2"
+	// faultyNode is the node on which faults occur.
+	faultyNode = "n2"
 
 	reachBudget   = 30 * time.Second  // limit until a command reaches its step
 	commandBudget = 100 * time.Second // limit until a command ends

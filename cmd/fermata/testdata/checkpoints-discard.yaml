@@ -9,6 +9,7 @@ max_pause_ms: 0
 skew_ms: 0
 resumed_ms: 0
 durable_ms: 0
+estimate_ms: 0
 raw_bytes: 0
 non_zero_bytes: 0
 new_bytes: 0

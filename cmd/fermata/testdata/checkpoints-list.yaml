@@ -11,6 +11,7 @@ checkpoints:
     skew_ms: 1.25
     resumed_ms: 8.4
     durable_ms: 1840
+    estimate_ms: 0
     raw_bytes: 805306368
     non_zero_bytes: 209715200
     unique_bytes: 157286400
@@ -153,6 +154,7 @@ checkpoints:
     skew_ms: 0
     resumed_ms: 0
     durable_ms: 0
+    estimate_ms: 0
     raw_bytes: 805306368
     non_zero_bytes: 0
     new_bytes: 0
@@ -181,6 +183,7 @@ checkpoints:
     skew_ms: 0
     resumed_ms: 0
     durable_ms: 0
+    estimate_ms: 0
     raw_bytes: 0
     non_zero_bytes: 0
     new_bytes: 0
@@ -209,6 +212,7 @@ checkpoints:
     skew_ms: 0
     resumed_ms: 0
     durable_ms: 0
+    estimate_ms: 0
     raw_bytes: 0
     non_zero_bytes: 0
     new_bytes: 0

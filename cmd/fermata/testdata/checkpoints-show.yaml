@@ -10,6 +10,7 @@ max_silent_ms: 4.7
 skew_ms: 1.25
 resumed_ms: 8.4
 durable_ms: 1840
+estimate_ms: 0
 raw_bytes: 805306368
 non_zero_bytes: 209715200
 unique_bytes: 157286400

@@ -101,6 +101,22 @@ clusters:
       cost_ms: 1840
       failures: 2
       reason: 'node node2: persist: no space left'
+    desired_state: running
+    recovery:
+      mode: ask
+      on:
+        - node-lost
+        - guest-panicked
+      attempts: 3
+      back_off: 10s
+      reset_after: 10m0s
+      fence: auto
+      fencing: off
+      phase: ""
+      failure: ""
+      reason: ""
+      attempts_made: 0
+      next: null
   - name: other
     state: broken
     reason: 'start: node2 does not answer'
@@ -125,3 +141,17 @@ clusters:
       cost_ms: 0
       failures: 0
       reason: ""
+    desired_state: stopped
+    recovery:
+      mode: ""
+      on: []
+      attempts: 0
+      back_off: ""
+      reset_after: ""
+      fence: ""
+      fencing: off
+      phase: ""
+      failure: ""
+      reason: ""
+      attempts_made: 0
+      next: null

@@ -14,3 +14,18 @@ checkpoint:
   cost_ms: 0
   failures: 0
   reason: ""
+recovery:
+  mode: ask
+  on:
+    - node-lost
+    - guest-panicked
+  attempts: 3
+  back_off: 10s
+  reset_after: 10m0s
+  fence: auto
+  fencing: off
+  phase: ""
+  failure: ""
+  reason: ""
+  attempts_made: 0
+  next: null

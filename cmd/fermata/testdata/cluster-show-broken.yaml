@@ -22,3 +22,17 @@ checkpoint_schedule:
   cost_ms: 0
   failures: 0
   reason: ""
+desired_state: stopped
+recovery:
+  mode: ""
+  on: []
+  attempts: 0
+  back_off: ""
+  reset_after: ""
+  fence: ""
+  fencing: off
+  phase: ""
+  failure: ""
+  reason: ""
+  attempts_made: 0
+  next: null

@@ -100,3 +100,19 @@ checkpoint_schedule:
   cost_ms: 1840
   failures: 2
   reason: 'node node2: persist: no space left'
+desired_state: running
+recovery:
+  mode: ask
+  on:
+    - node-lost
+    - guest-panicked
+  attempts: 3
+  back_off: 10s
+  reset_after: 10m0s
+  fence: auto
+  fencing: off
+  phase: ""
+  failure: ""
+  reason: ""
+  attempts_made: 0
+  next: null

@@ -14,6 +14,7 @@ nodes:
     incarnation: c3
     bridges: []
     repository_problem: ""
+    cordon: ""
     guests:
       - name: a
         cluster: demo
@@ -44,5 +45,6 @@ nodes:
     incarnation: d4
     bridges: []
     repository_problem: ""
+    cordon: ""
     guests: []
     certificate_expires: "2023-11-14T22:13:20Z"

@@ -13,6 +13,7 @@ version: v1.0.0
 incarnation: c3
 bridges: []
 repository_problem: ""
+cordon: ""
 guests:
   - name: a
     cluster: demo

@@ -23,7 +23,8 @@ const cutAuto = "auto"
 
 func newCheckpointCommand(o *operator) *cobra.Command {
 	var req api.CheckpointRequest
-	var mode, cut string
+	var mode, cut, finishBy string
+	var waits bool
 	c := &cobra.Command{
 		Use:   "checkpoint CLUSTER",
 		Short: "Take a checkpoint of a running cluster",
@@ -47,7 +48,14 @@ says what to change.
   barrier   all guests at the same time; the slowest node then determines the
             pause of all; required if the guests also communicate over networks
             that Fermata does not switch
-  auto      barrier if a guest was adopted or is on a bridge, otherwise coloured`,
+  auto      barrier if a guest was adopted or is on a bridge, otherwise coloured
+
+--finish-by is a time such as 2026-03-01T12:00:00Z, or a duration from now such
+as 90s. If earlier checkpoints suggest that this one may not be durable by then,
+it is not begun, and the exit status is 12 (deadline).
+
+With --wait=false, the command prints the operation as soon as it has begun.
+Give its ID to "fermata operations wait".`,
 		Example: `  fermata checkpoint demo
   fermata checkpoint demo --label before-upgrade -o json
   fermata checkpoint demo --mode live --audit`,
@@ -73,8 +81,14 @@ says what to change.
 				}
 				req.Cut = api.CutOf(kind).Enum()
 			}
+			if req.FinishByUnixNs, err = parseDeadline(finishBy, time.Now()); err != nil {
+				return err
+			}
 			if req.DiscardChannels {
 				o.Env.Notice("warning: --discard-channels: a restart from this checkpoint loses the frames that were in flight")
+			}
+			if !waits {
+				return o.beginCheckpoint(c.Context(), &req)
 			}
 			o.Env.OnInterrupt("asking the coordinator to abort the checkpoint; the guests keep running")
 			return o.takeCheckpoint(c.Context(), &req)
@@ -85,11 +99,38 @@ says what to change.
 	c.Flags().StringVar(&cut, "cut", cutAuto, "auto, coloured or barrier")
 	c.Flags().BoolVar(&req.Full, "full", false, "read all memory, not only changed pages")
 	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory to verify change tracking")
+	c.Flags().StringVar(&finishBy, "finish-by", "", "`time` by which it must be durable")
+	c.Flags().BoolVar(&waits, "wait", true, "wait until it is durable")
 	c.Flags().BoolVar(&req.DiscardChannels, "discard-channels", false, "omit frames in flight, to show that tests notice it")
 	if err := c.Flags().MarkHidden("discard-channels"); err != nil {
 		panic(err) // the flag is defined above
 	}
 	return o.Follows(c)
+}
+
+// parseDeadline converts the value of --finish-by to nanoseconds since 1970, or to 0 if it is empty.
+func parseDeadline(value string, now time.Time) (int64, error) {
+	if value == "" {
+		return 0, nil
+	}
+	at, err := time.Parse(time.RFC3339, value)
+	if d, isNoDuration := time.ParseDuration(value); isNoDuration == nil {
+		at, err = now.Add(d), nil
+	}
+	if err != nil || at.Year() <= 1970 || at.Year() > 2200 { // nanoseconds last until 2262
+		return 0, app.Usagef("--finish-by %s: want a time such as 2026-03-01T12:00:00Z, or a duration such as 90s", value)
+	}
+	return at.UnixNano(), nil
+}
+
+func (o *operator) beginCheckpoint(ctx context.Context, req *api.CheckpointRequest) error {
+	return o.call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
+		op, err := conn.BeginCheckpoint(ctx, req)
+		if err != nil {
+			return err
+		}
+		return o.Print(view.OfOperation(op))
+	})
 }
 
 func (o *operator) takeCheckpoint(ctx context.Context, req *api.CheckpointRequest) error {

@@ -37,6 +37,8 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newRollbackCommand(op),
 		newTraceCommand(op),
 		newNodeCommand(op),
+		newEventsCommand(op),
+		newOperationsCommand(op),
 	}
 }
 

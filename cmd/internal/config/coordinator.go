@@ -32,12 +32,28 @@ type Coordinator struct {
 	// Writers limits how many nodes write to the repository at the same time.
 	Writers int `yaml:"writers"`
 
+	Verify struct {
+		Every time.Duration `yaml:"every"`
+		Part  string        `yaml:"part"` // 1/N
+	} `yaml:"verify"`
+	OnEvent []struct {
+		Events  []string `yaml:"events"`
+		Command `yaml:",inline"`
+	} `yaml:"on_event"`
+	Fence Command `yaml:"fence"`
+
 	NodeLeaseTTL time.Duration `yaml:"node_lease_ttl"`
 	Timeouts     struct {
 		Timeouts `yaml:",inline"`
 		// Describe is the former name of Status.
 		Describe *time.Duration `yaml:"describe"`
 	} `yaml:"timeouts"`
+}
+
+// Command has the same fields as site.Command.
+type Command struct {
+	Args    []string      `yaml:"command"`
+	Timeout time.Duration `yaml:"timeout"`
 }
 
 // Timeouts has the same fields as coordinator.Timeouts.

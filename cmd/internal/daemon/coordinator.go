@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -15,6 +16,8 @@ import (
 	"fermata/cmd/internal/config"
 	"fermata/coordinator"
 	"fermata/coordinator/etcdembed"
+	"fermata/coordinator/history"
+	"fermata/coordinator/site"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/protocol/fault"
@@ -33,6 +36,16 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 		Repository: repository.Config{Dir: f.Repository.Dir, Key: key},
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 		Etcd: coordinator.Etcd{Endpoints: f.Etcd.Endpoints, Prefix: f.Etcd.Prefix, LeaderTTL: f.Etcd.LeaderTTL, Username: f.Etcd.Username, CompactAfter: f.Etcd.CompactAfter},
+	}
+	cfg.Verify.Every, cfg.FenceCommand = f.Verify.Every, site.Command(f.Fence)
+	if part := f.Verify.Part; part != "" {
+		parts, isPart := strings.CutPrefix(part, "1/")
+		if cfg.Verify.Parts, err = strconv.Atoi(parts); err != nil || !isPart || cfg.Verify.Parts < 1 {
+			return cfg, fault.New(fault.Invalid, "verify: part: %q, want a fraction such as 1/7", part)
+		}
+	}
+	for _, hook := range f.OnEvent {
+		cfg.OnEvent = append(cfg.OnEvent, history.Hook{Kinds: hook.Events, Command: site.Command(hook.Command)})
 	}
 	if former := f.Timeouts.Describe; former != nil {
 		if f.Timeouts.Status != 0 {

@@ -75,6 +75,7 @@ bridges to one network. A specification can use it as an uplink or a bridge.
 	f.StringVar(&cfg.Repository, "repository", "", "`path` of the repository (default DIR/repository)")
 	f.StringSliceVar(&cfg.Etcd, "etcd", nil, "use an external etcd at these `endpoints`")
 	f.StringSliceVar(&cfg.Bridges, "bridge", nil, "`names` of bridges to create on every node")
+	f.DurationVar(&cfg.Lease, "lease", 0, "`time` until a silent node is lost (default 10s)")
 	f.BoolVar(&cfg.FabricPlaintext, "fabric-plaintext", false, "connect the nodes without TLS")
 	f.BoolVar(&cfg.NoPacing, "no-pacing", false, "store checkpoints without yielding to guests")
 	f.BoolVar(&cfg.NoReferences, "no-references", false, "store pages that files of base images contain")

@@ -49,6 +49,8 @@ type Config struct {
 	// connected to one network. Specifications can use them as uplinks and bridges.
 	Bridges []string
 
+	Lease time.Duration // of each node; default: that of the coordinator
+
 	FabricPlaintext bool // connect the nodes without TLS
 	NoPacing        bool // store checkpoints without yielding to guests
 	NoReferences    bool // store pages that base images outside the repository contain
@@ -114,6 +116,9 @@ func (c *Config) Validate() error {
 		if b == "" || len(b) > 15 || strings.ContainsAny(b, "/ ") || slices.Contains(c.Bridges[:i], b) {
 			errs = append(errs, fmt.Errorf("--bridge %q: want a name of up to 15 characters without a space or a slash, each name once", b))
 		}
+	}
+	if c.Lease != 0 && c.Lease < time.Second {
+		errs = append(errs, fmt.Errorf("--lease %s: want at least 1s", c.Lease))
 	}
 	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
 		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
@@ -262,13 +267,14 @@ func (l *lab) repositoryKey() (*seal.Key, error) {
 // coordinatorSettings holds the settings that the lab writes to the coordinator's
 // configuration file.
 type coordinatorSettings struct {
-	Listen      []string     `yaml:"listen"`
-	Repository  string       `yaml:"repository"`
-	KeyFile     string       `yaml:"repository_key_file,omitempty"`
-	Certificate string       `yaml:"certificate"`
-	Key         string       `yaml:"key"`
-	CA          string       `yaml:"ca"`
-	Etcd        etcdSettings `yaml:"etcd"`
+	Listen      []string      `yaml:"listen"`
+	Repository  string        `yaml:"repository"`
+	KeyFile     string        `yaml:"repository_key_file,omitempty"`
+	Certificate string        `yaml:"certificate"`
+	Key         string        `yaml:"key"`
+	CA          string        `yaml:"ca"`
+	Etcd        etcdSettings  `yaml:"etcd"`
+	Lease       time.Duration `yaml:"node_lease_ttl,omitempty"`
 }
 
 type etcdSettings struct {
@@ -279,7 +285,7 @@ type etcdSettings struct {
 func (l *lab) startCoordinator() (*daemon, error) {
 	certs := filepath.Join(l.layout.certs(), "coordinator")
 	s := coordinatorSettings{
-		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir),
+		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Lease: l.cfg.Lease,
 		Listen: []string{
 			"unix:" + l.layout.socket(),
 			net.JoinHostPort(hubAddress().String(), strconv.Itoa(portCoordinator)),

@@ -14,7 +14,8 @@ func Clusters() []*api.Cluster {
 	return []*api.Cluster{
 		{
 			Name: "other", State: api.ClusterState_CLUSTER_STATE_BROKEN, Epoch: 9, CreatedUnixNs: begun,
-			Reason: "start: node2 does not answer",
+			DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
+			Reason:       "start: node2 does not answer",
 		},
 		{
 			Name: "demo", State: api.ClusterState_CLUSTER_STATE_DEGRADED, Epoch: 2, Reason: "guest b on node node2 has ended (it powered itself off)", CreatedUnixNs: begun + 1_500_000_000,
@@ -33,6 +34,10 @@ func Clusters() []*api.Cluster {
 					},
 				},
 			},
+			DesiredState: api.ClusterState_CLUSTER_STATE_RUNNING,
+			Recovery: &api.RecoveryStatus{Policy: &api.RecoveryPolicy{
+				Mode: "ask", On: []string{"node-lost", "guest-panicked"}, Attempts: 3, BackOff: "10s", ResetAfter: "10m0s", Fence: "auto",
+			}},
 			Schedule: &api.ScheduleStatus{
 				Schedule:   &api.CheckpointSchedule{Every: "auto", Mtbf: "24h0m0s", Keep: &api.Retention{Last: 3, Daily: 7, Labelled: true}},
 				IntervalMs: 563_900, LastUnixNs: begun + 4_000_000_000, NextUnixNs: begun + 567_900_000_000, CostMs: 1840,

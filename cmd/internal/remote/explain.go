@@ -59,6 +59,10 @@ func commandThatShows(request any) string {
 		return "fermata cluster show " + r.GetCluster()
 	case *api.SetScheduleRequest:
 		return "fermata cluster policy show " + r.GetCluster()
+	case *api.SetRecoveryRequest:
+		return "fermata cluster policy show " + r.GetCluster()
+	case *api.CordonNodeRequest, *api.DrainNodeRequest, *api.ForgetNodeRequest:
+		return "fermata node list"
 	case *api.CreateClusterRequest, *api.DeleteClusterRequest:
 		return "fermata cluster list"
 	case *api.CheckpointRequest:

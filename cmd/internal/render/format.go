@@ -77,6 +77,21 @@ func Write(w io.Writer, f Format, doc Document) error {
 	}
 }
 
+// WriteNext writes doc as one of an endless series: JSON on one line, or YAML after a line of dashes.
+func WriteNext(w io.Writer, f Format, doc Document) error {
+	switch f {
+	case JSON:
+		enc := json.NewEncoder(w)
+		enc.SetEscapeHTML(false)
+		return enc.Encode(doc)
+	case YAML:
+		if _, err := io.WriteString(w, "---\n"); err != nil {
+			return err
+		}
+	}
+	return Write(w, f, doc)
+}
+
 func encodeJSON(doc Document) ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)

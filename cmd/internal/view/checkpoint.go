@@ -28,8 +28,9 @@ type Checkpoint struct {
 	MaxPauseMS       float64  `json:"max_pause_ms"`            // the longest pause of a guest
 	MaxSilentMS      float64  `json:"max_silent_ms,omitempty"` // the longest time in which a guest received no frames, including its pause
 	SkewMS           float64  `json:"skew_ms"`
-	ResumedMS        float64  `json:"resumed_ms"` // from the request until all guests ran again
-	DurableMS        float64  `json:"durable_ms"` // from the request until the commit
+	ResumedMS        float64  `json:"resumed_ms"`  // from the request until all guests ran again
+	DurableMS        float64  `json:"durable_ms"`  // from the request until the commit
+	EstimateMS       float64  `json:"estimate_ms"` // durable_ms, as the cost model had expected it; 0: unknown
 	RawBytes         uint64   `json:"raw_bytes"`
 	NonZeroBytes     uint64   `json:"non_zero_bytes"`
 	UniqueBytes      uint64   `json:"unique_bytes,omitempty"` // distinct pages; 0 if they were not counted
@@ -128,7 +129,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		Created:     instant(m.GetCreatedUnixNs()),
 		QEMUVersion: m.GetQemuVersion(),
 		Cut:         word("CUT_", m.GetCut().String()),
-		SkewMS:      millis(m.GetSkewUs()), ResumedMS: millis(m.GetResumedUs()), DurableMS: millis(m.GetDurableUs()),
+		SkewMS:      millis(m.GetSkewUs()), ResumedMS: millis(m.GetResumedUs()), DurableMS: millis(m.GetDurableUs()), EstimateMS: millis(m.GetEstimateUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		UniqueBytes: m.GetUniqueBytes(), NewBytes: m.GetNewBytes(), StoredBytes: m.GetStoredBytes(),
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
@@ -197,7 +198,11 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("silent", render.Millis(c.MaxSilentMS)+" ms at most without a response from a guest, pause included")
 	}
 	f.Add("resumed", render.Millis(c.ResumedMS)+" ms after the request")
-	f.Add("durable", render.Millis(c.DurableMS)+" ms after the request")
+	durable := render.Millis(c.DurableMS) + " ms after the request"
+	if c.EstimateMS > 0 {
+		durable += " (estimate: " + render.Millis(c.EstimateMS) + " ms)"
+	}
+	f.Add("durable", durable)
 	distinct := ""
 	if c.UniqueBytes > 0 {
 		distinct = render.Bytes(c.UniqueBytes) + " distinct, "

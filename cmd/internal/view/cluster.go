@@ -29,6 +29,8 @@ type Cluster struct {
 
 	Leftovers []Guest  `json:"leftovers"` // guests of an earlier incarnation of the cluster that still exist on some node
 	Schedule  Schedule `json:"checkpoint_schedule"`
+	Desired   string   `json:"desired_state"` // running or stopped
+	Recovery  Recovery `json:"recovery"`
 }
 
 // Uplink connects a network to a bridge of a node.
@@ -99,6 +101,8 @@ func OfCluster(m *api.Cluster) Cluster {
 
 		Leftovers: ofGuests(m.GetLeftovers()),
 		Schedule:  ofSchedule(m.GetSchedule()),
+		Desired:   word("CLUSTER_STATE_", m.GetDesiredState().String()),
+		Recovery:  ofRecovery(m.GetRecovery()),
 	}
 }
 
@@ -160,10 +164,10 @@ func (d Clusters) WriteTable(w io.Writer) error {
 	return rows.Write(w)
 }
 
-// problems returns why the cluster does not run as it should, and why its automatic checkpoints
-// fail.
+// problems returns why the cluster does not run as it should, what is done about that, and why its
+// automatic checkpoints fail.
 func (c Cluster) problems() string {
-	all := slices.DeleteFunc([]string{c.Reason, c.Schedule.problem()}, func(s string) bool { return s == "" })
+	all := slices.DeleteFunc([]string{c.Reason, c.Recovery.nextStep(c.Name), c.Schedule.problem()}, func(s string) bool { return s == "" })
 	return strings.Join(all, "; ")
 }
 
@@ -184,11 +188,17 @@ func (c Cluster) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("name", c.Name)
 	f.Add("state", c.State)
+	if c.Desired == "running" && c.State != c.Desired {
+		f.Add("desired state", c.Desired)
+	}
 	f.Add("reason", c.Reason)
 	f.Add("epoch", c.Epoch)
 	f.Add("created", render.Time(c.Created.Time))
 	if c.Schedule.IntervalMs > 0 {
 		c.Schedule.add(&f)
+	}
+	if r := c.Recovery; r.Mode == "ask" || r.Mode == "auto" || r.Fencing != "off" {
+		r.add(&f, c.Name)
 	}
 	if err := f.Write(w); err != nil {
 		return err
@@ -288,7 +298,7 @@ func section(w io.Writer, rows interface{ Write(io.Writer) error }) error {
 	return rows.Write(w)
 }
 
-// Deleted is the output of "cluster delete" and "checkpoints delete".
+// Deleted is the output of "cluster delete", "checkpoints delete" and "node forget".
 type Deleted struct {
 	Deleted    string  `json:"deleted"`
 	FreedBytes *uint64 `json:"freed_bytes,omitempty"` // checkpoints only

@@ -33,6 +33,7 @@ type Node struct {
 	Incarnation     string   `json:"incarnation"`
 	Bridges         []string `json:"bridges"`            // bridges that networks may use
 	Repository      string   `json:"repository_problem"` // why the node cannot use the repository; empty if it can
+	Cordon          string   `json:"cordon"`             // why no guests are placed on the node; empty if they may be
 	Guests          []Guest  `json:"guests"`
 
 	// CertificateExpires is the zero instant for a node without a certificate.
@@ -53,7 +54,7 @@ func OfNode(m *api.NodeInfo) Node {
 		QEMUVersion: m.GetQemuVersion(), Kernel: m.GetKernel(), KVM: m.GetKvm(),
 		Version: m.GetVersion(), Incarnation: m.GetIncarnation(),
 		Bridges: append([]string{}, m.GetBridges()...), Repository: m.GetRepositoryProblem(),
-		Guests: ofGuests(m.GetGuests()),
+		Cordon: m.GetCordon(), Guests: ofGuests(m.GetGuests()),
 
 		CertificateExpires: instant(m.GetCertificateNotAfterUnixNs()),
 	}
@@ -84,6 +85,7 @@ func (n Node) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("name", n.Name)
 	f.Add("state", n.state())
+	f.Add("cordon", n.Cordon)
 	f.Add("last seen", render.Time(n.LastSeen.Time))
 	f.Add("address", n.Address)
 	f.Add("fabric", n.FabricAddress)
@@ -126,6 +128,8 @@ func (n Node) state() string {
 		return "lost"
 	case n.Repository != "":
 		return "no-repository"
+	case n.Cordon != "":
+		return "cordoned"
 	}
 	return "alive"
 }
@@ -143,6 +147,40 @@ func (n Node) certificateWarning(now time.Time) string {
 	default:
 		return fmt.Sprintf("expires on %s, in %d days", at.UTC().Format(time.DateOnly), int(left.Hours()/24))
 	}
+}
+
+// Drain is the output of "node drain".
+type Drain struct {
+	Node     string    `json:"node"`
+	Clusters []Drained `json:"clusters"`
+}
+
+// Drained is a cluster that had guests on a drained node.
+type Drained struct {
+	Name         string `json:"name"`
+	Moved        bool   `json:"moved"`
+	CheckpointID string `json:"checkpoint_id"` // from which it was restarted
+	Problem      string `json:"problem"`       // why it was not moved
+}
+
+// OfDrain converts the coordinator's report.
+func OfDrain(m *api.DrainReport) Drain {
+	return Drain{m.GetNode(), collect(m.GetClusters(), func(c *api.DrainedCluster) Drained {
+		return Drained{Name: c.GetName(), Moved: c.GetProblem() == "", CheckpointID: c.GetCheckpointId(), Problem: c.GetProblem()}
+	}, func(c Drained) string { return c.Name })}
+}
+
+// WriteTable writes one line for each cluster.
+func (d Drain) WriteTable(w io.Writer) error {
+	if len(d.Clusters) == 0 {
+		_, err := fmt.Fprintf(w, "node %s is cordoned, and no cluster has guests there\n", d.Node)
+		return err
+	}
+	rows := render.NewRows("CLUSTER", "MOVED", "CHECKPOINT", "PROBLEM")
+	for _, c := range d.Clusters {
+		rows.Add(c.Name, yesNo(c.Moved), c.CheckpointID, c.Problem)
+	}
+	return rows.Write(w)
 }
 
 func yesNo(b bool) string {

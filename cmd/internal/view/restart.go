@@ -27,7 +27,7 @@ type Restart struct {
 	FirmwareReplaced []string `json:"firmware_replaced"` // the firmware of the node replaced this memory
 	MemoryMissing    []string `json:"memory_missing"`    // the guest may not survive a reboot; each with the way out
 
-	Warnings []string `json:"warnings"` // problems with the repository that did not stop the restart
+	Warnings []string `json:"warnings"` // problems that did not stop the restart
 }
 
 // Assignment says on which node a guest is restored.

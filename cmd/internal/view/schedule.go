@@ -14,6 +14,7 @@ import (
 type Policy struct {
 	Cluster    string   `json:"cluster"`
 	Checkpoint Schedule `json:"checkpoint"`
+	Recovery   Recovery `json:"recovery"`
 }
 
 // Schedule says when the coordinator takes checkpoints of a cluster, which it keeps, and what has
@@ -41,7 +42,7 @@ type Keep struct {
 
 // OfPolicy converts the policy of a cluster.
 func OfPolicy(m *api.Cluster) Policy {
-	return Policy{Cluster: m.GetName(), Checkpoint: ofSchedule(m.GetSchedule())}
+	return Policy{Cluster: m.GetName(), Checkpoint: ofSchedule(m.GetSchedule()), Recovery: ofRecovery(m.GetRecovery())}
 }
 
 func ofSchedule(m *api.ScheduleStatus) Schedule {
@@ -60,6 +61,7 @@ func (p Policy) WriteTable(w io.Writer) error {
 	f.Add("cluster", p.Cluster)
 	p.Checkpoint.add(&f)
 	f.Add("keep", p.Checkpoint.Keep.text())
+	p.Recovery.add(&f, p.Cluster)
 	return f.Write(w)
 }
 

@@ -12,6 +12,8 @@
 //	unsettled/NAME/EPOCH  JSON record of an operation that was set aside
 //	nodes/NAME         JSON record of a node's description of itself
 //	alive/NAME         empty, under the node's lease
+//	cordons/NAME       why no guests are placed on the node
+//	history/CLASS/NUMBER  JSON record of an entry of the history; CLASS is routine or other
 //
 // A heartbeat renews the lease, and writes nothing unless the node's description has changed:
 // etcd keeps every revision until it is compacted, and an idle installation must not make it

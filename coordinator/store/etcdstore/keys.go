@@ -46,7 +46,20 @@ func (k keys) nodes() string                  { return k.prefix + "/nodes/" }
 func (k keys) node(name string) string        { return k.nodes() + name }
 func (k keys) living() string                 { return k.prefix + "/alive/" }
 func (k keys) alive(name string) string       { return k.living() + name }
+func (k keys) cordons() string                { return k.prefix + "/cordons/" }
+func (k keys) cordon(name string) string      { return k.cordons() + name }
 func nameIn(prefix string, key []byte) string { return strings.TrimPrefix(string(key), prefix) }
+
+func (k keys) entries(routine bool) string {
+	if routine {
+		return k.prefix + "/history/routine/"
+	}
+	return k.prefix + "/history/other/"
+}
+
+func (k keys) entry(routine bool, number uint64) string {
+	return fmt.Sprintf("%s%020d", k.entries(routine), number) // sorts by number
+}
 
 func checkPrefix(prefix string) error {
 	if prefix != "" && (!strings.HasPrefix(prefix, "/") || strings.HasSuffix(prefix, "/")) {

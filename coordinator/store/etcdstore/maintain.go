@@ -66,7 +66,7 @@ func (s *Store) Maintain(ctx context.Context, f store.Fence) error {
 	case !resp.Succeeded:
 		return store.Fenced(f)
 	}
-	return errors.Join(s.keepHistoryShort(ctx, resp.Header.Revision), s.checkAlarms(ctx), s.recordLost(ctx, f))
+	return errors.Join(s.keepHistoryShort(ctx, resp.Header.Revision), s.checkAlarms(ctx), s.recordLost(ctx, f), s.dropOldEntries(ctx, f))
 }
 
 // keepHistoryShort compacts old revisions, or checks that etcd does so itself.
@@ -124,7 +124,7 @@ func (s *Store) checkAlarms(ctx context.Context) error {
 func (s *Store) recordLost(ctx context.Context, f store.Fence) error {
 	var errs []error
 	for _, info := range s.silent() {
-		value, err := encodeNode(info)
+		value, err := encodeMessage(info)
 		if err != nil {
 			errs = append(errs, err)
 			continue

@@ -34,8 +34,8 @@ func (s *Store) PutNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 	}
 	name := info.GetName()
 	info = proto.CloneOf(info)
-	info.LastSeenUnixNs, info.Alive = s.now().UnixNano(), false
-	value, err := encodeNode(info)
+	info.LastSeenUnixNs, info.Alive, info.Cordon = s.now().UnixNano(), false, ""
+	value, err := encodeMessage(info)
 	if err != nil {
 		return err
 	}
@@ -160,11 +160,13 @@ func (s *Store) newest(record *api.NodeInfo) *api.NodeInfo {
 func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 	resp, err := s.transact(ctx, nil,
 		clientv3.OpGet(s.keys.nodes(), clientv3.WithPrefix()),
-		clientv3.OpGet(s.keys.living(), clientv3.WithPrefix(), clientv3.WithKeysOnly()))
+		clientv3.OpGet(s.keys.living(), clientv3.WithPrefix(), clientv3.WithKeysOnly()),
+		clientv3.OpGet(s.keys.cordons(), clientv3.WithPrefix()))
 	if err != nil {
 		return nil, s.readError(err, "list nodes")
 	}
 	living := byName(s.keys.living(), resp.Responses[1].GetResponseRange().GetKvs())
+	cordons := byName(s.keys.cordons(), resp.Responses[2].GetResponseRange().GetKvs())
 	var all []*api.NodeInfo
 	for _, kv := range resp.Responses[0].GetResponseRange().GetKvs() {
 		record, err := decodeNode(kv)
@@ -173,9 +175,27 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 		}
 		info := s.newest(record)
 		info.Alive = living[info.GetName()] != nil
+		if kv := cordons[info.GetName()]; kv != nil {
+			info.Cordon = string(kv.Value)
+		}
 		all = append(all, info)
 	}
 	return all, nil
+}
+
+// CordonNode implements store.Store.
+func (s *Store) CordonNode(ctx context.Context, f store.Fence, name, reason string) error {
+	key := s.keys.node(name)
+	return s.update(ctx, f, "cordon node "+name, []string{key}, func(found records) ([]clientv3.Op, error) {
+		switch {
+		case found[key] == nil:
+			return nil, store.NotFound("node", name)
+		case reason == "":
+			return []clientv3.Op{clientv3.OpDelete(s.keys.cordon(name))}, nil
+		default:
+			return []clientv3.Op{clientv3.OpPut(s.keys.cordon(name), reason)}, nil
+		}
+	})
 }
 
 // ForgetNode implements store.Store.
@@ -184,7 +204,7 @@ func (s *Store) ForgetNode(ctx context.Context, f store.Fence, name string) erro
 		return err
 	}
 	err := s.update(ctx, f, "forget node "+name, nil, func(records) ([]clientv3.Op, error) {
-		return []clientv3.Op{clientv3.OpDelete(s.keys.node(name)), clientv3.OpDelete(s.keys.alive(name))}, nil
+		return []clientv3.Op{clientv3.OpDelete(s.keys.node(name)), clientv3.OpDelete(s.keys.alive(name)), clientv3.OpDelete(s.keys.cordon(name))}, nil
 	})
 	if err == nil {
 		s.mu.Lock()

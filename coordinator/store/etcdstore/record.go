@@ -8,10 +8,12 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 )
 
 // recordVersion is the version of every JSON record here. Other versions are refused,
@@ -27,7 +29,14 @@ type clusterRecord struct {
 	Assignments map[string]string `json:"assignments,omitempty"`
 	Since       uint64            `json:"life,omitempty"`
 
+	Desired  api.ClusterState `json:"desired,omitempty"`
+	Fencing  fencing.Policy   `json:"fencing,omitempty"`
+	Replaced fencing.Policy   `json:"replaced,omitempty"`
+	Lineage  store.Lineage    `json:"lineage,omitzero"`
+
 	Checkpoints *checkpointsRecord `json:"checkpoints,omitempty"`
+	Recovery    store.Recovery     `json:"recovery,omitzero"`
+	Reliability store.Reliability  `json:"reliability,omitzero"`
 }
 
 type checkpointsRecord struct {
@@ -36,6 +45,9 @@ type checkpointsRecord struct {
 	Failures int    `json:"failures,omitempty"`
 	TriedNs  int64  `json:"tried_unix_ns,omitempty"`
 	Reason   string `json:"reason,omitempty"`
+
+	Full        store.Estimate `json:"full,omitzero"`
+	Incremental store.Estimate `json:"incremental,omitzero"`
 }
 
 type operationRecord struct {
@@ -45,9 +57,11 @@ type operationRecord struct {
 	Epoch     uint64 `json:"epoch,omitempty"`
 	Phase     []byte `json:"phase,omitempty"`
 	StartedNs int64  `json:"started_unix_ns"`
+	By        string `json:"by,omitempty"`
 }
 
-type nodeRecord struct {
+// messageRecord holds a node or an entry of the history, as protobuf JSON.
+type messageRecord struct {
 	Version int             `json:"version"`
 	Info    json.RawMessage `json:"info"`
 }
@@ -86,10 +100,14 @@ func encodeCluster(c store.Cluster) (string, error) {
 		Incarnation: c.Incarnation,
 		Assignments: c.Assignments,
 		Since:       c.Since,
+
+		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
+		Recovery: c.Recovery, Reliability: c.Reliability,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
 			LastNs: unixNs(k.Last), CostNs: int64(k.Cost), Failures: k.Failures, TriedNs: unixNs(k.Tried), Reason: k.Reason,
+			Full: k.Full, Incremental: k.Incremental,
 		}
 	}
 	return encode(r)
@@ -113,10 +131,14 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 		Incarnation: r.Incarnation,
 		Assignments: r.Assignments,
 		Since:       r.Since,
+
+		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
+		Recovery: r.Recovery, Reliability: r.Reliability,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{
 			Last: fromUnixNs(k.LastNs), Cost: time.Duration(k.CostNs), Failures: k.Failures, Tried: fromUnixNs(k.TriedNs), Reason: k.Reason,
+			Full: k.Full, Incremental: k.Incremental,
 		}
 	}
 	if spec != nil {
@@ -147,6 +169,7 @@ func encodeOperation(op store.Operation) (string, error) {
 		Epoch:     op.Epoch,
 		Phase:     op.Phase,
 		StartedNs: unixNs(op.Started),
+		By:        op.By,
 	})
 }
 
@@ -162,28 +185,33 @@ func decodeOperation(cluster string, kv *mvccpb.KeyValue) (store.Operation, erro
 		Epoch:   r.Epoch,
 		Phase:   r.Phase,
 		Started: fromUnixNs(r.StartedNs),
+		By:      r.By,
 	}, nil
 }
 
-func encodeNode(info *api.NodeInfo) (string, error) {
-	data, err := protojson.Marshal(info)
+func encodeMessage(m proto.Message) (string, error) {
+	data, err := protojson.Marshal(m)
 	if err != nil {
-		return "", fmt.Errorf("encode node %s: %w", info.GetName(), err)
+		return "", fmt.Errorf("encode record: %w", err)
 	}
-	return encode(nodeRecord{Version: recordVersion, Info: data})
+	return encode(messageRecord{Version: recordVersion, Info: data})
+}
+
+func decodeMessage(kv *mvccpb.KeyValue, m proto.Message) error {
+	var r messageRecord
+	if err := decode(kv, &r); err != nil {
+		return err
+	}
+	// A newer program may have added fields. They must not make the record unreadable.
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.Info, m); err != nil {
+		return store.Corrupt(string(kv.Key), err)
+	}
+	return nil
 }
 
 func decodeNode(kv *mvccpb.KeyValue) (*api.NodeInfo, error) {
-	var r nodeRecord
-	if err := decode(kv, &r); err != nil {
-		return nil, err
-	}
 	info := &api.NodeInfo{}
-	// A newer program may have added fields. They must not make the node unreadable.
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.Info, info); err != nil {
-		return nil, store.Corrupt(string(kv.Key), err)
-	}
-	return info, nil
+	return info, decodeMessage(kv, info)
 }
 
 // unixNs and fromUnixNs preserve the zero time, which cannot be expressed in nanoseconds.

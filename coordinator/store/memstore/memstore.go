@@ -28,13 +28,15 @@ type Store struct {
 	now func() time.Time // immutable
 
 	mu         sync.Mutex
-	token      uint64                     // of the current leader; guarded by mu
-	id         uint64                     // identity of the store; guarded by mu
-	clusters   map[string]store.Cluster   // guarded by mu; their Epoch is in epochs
-	epochs     map[string]uint64          // guarded by mu
-	operations map[string]store.Operation // guarded by mu; by cluster
-	aside      []store.Operation          // guarded by mu; by cluster and epoch
-	nodes      map[string]node            // guarded by mu
+	token      uint64                       // of the current leader; guarded by mu
+	id         uint64                       // identity of the store; guarded by mu
+	clusters   map[string]store.Cluster     // guarded by mu; their Epoch is in epochs
+	epochs     map[string]uint64            // guarded by mu
+	operations map[string]store.Operation   // guarded by mu; by cluster
+	aside      []store.Operation            // guarded by mu; by cluster and epoch
+	nodes      map[string]node              // guarded by mu
+	cordons    map[string]string            // guarded by mu; by node
+	entries    map[bool][]*api.HistoryEntry // guarded by mu; by whether they are routine
 }
 
 type node struct {
@@ -56,6 +58,8 @@ func New(cfg Config) *Store {
 		epochs:     map[string]uint64{},
 		operations: map[string]store.Operation{},
 		nodes:      map[string]node{},
+		cordons:    map[string]string{},
+		entries:    map[bool][]*api.HistoryEntry{},
 	}
 }
 
@@ -327,7 +331,7 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 	for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
 		n := s.nodes[name]
 		info := proto.CloneOf(n.info)
-		info.Alive = s.now().Before(n.expires)
+		info.Alive, info.Cordon = s.now().Before(n.expires), s.cordons[name]
 		all = append(all, info)
 	}
 	return all, ctx.Err()
@@ -337,13 +341,55 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 func (s *Store) ForgetNode(ctx context.Context, f store.Fence, name string) error {
 	return s.write(ctx, f, func() error {
 		delete(s.nodes, name)
+		delete(s.cordons, name)
 		return nil
 	})
 }
 
-// Maintain implements store.Store: there is nothing to do.
+// CordonNode implements store.Store.
+func (s *Store) CordonNode(ctx context.Context, f store.Fence, name, reason string) error {
+	return s.write(ctx, f, func() error {
+		if _, there := s.nodes[name]; !there {
+			return store.NotFound("node", name)
+		}
+		s.cordons[name] = reason
+		return nil
+	})
+}
+
+// PutEntry implements store.Store.
+func (s *Store) PutEntry(ctx context.Context, f store.Fence, e *api.HistoryEntry, routine bool) error {
+	return s.write(ctx, f, func() error {
+		if err := store.CheckEntry(e); err != nil {
+			return err
+		}
+		others := slices.DeleteFunc(s.entries[routine], func(o *api.HistoryEntry) bool { return o.GetNumber() == e.GetNumber() })
+		s.entries[routine] = append(others, proto.CloneOf(e))
+		return nil
+	})
+}
+
+// Entries implements store.Store.
+func (s *Store) Entries(ctx context.Context, after uint64, last int) ([]*api.HistoryEntry, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var all []*api.HistoryEntry
+	for _, e := range slices.Concat(s.entries[true], s.entries[false]) {
+		if e.GetNumber() > after {
+			all = append(all, proto.CloneOf(e))
+		}
+	}
+	return store.NewestEntries(all, last), ctx.Err()
+}
+
+// Maintain implements store.Store.
 func (s *Store) Maintain(ctx context.Context, f store.Fence) error {
-	return s.write(ctx, f, func() error { return nil })
+	return s.write(ctx, f, func() error {
+		for routine, all := range s.entries {
+			s.entries[routine] = store.NewestEntries(all, store.MaxEntries)
+		}
+		return nil
+	})
 }
 
 // Renew implements store.Store.

@@ -70,7 +70,14 @@ func clusterLife(t *testing.T, e Environment) {
 
 func clusterChange(t *testing.T, e Environment) {
 	ctx, f := t.Context(), e.Elect()
-	checkpoints := store.Checkpoints{Last: someTime, Cost: time.Second, Failures: 2, Tried: someTime.Add(time.Hour), Reason: "no space"}
+	checkpoints := store.Checkpoints{Last: someTime, Cost: time.Second, Failures: 2, Tried: someTime.Add(time.Hour), Reason: "no space"}.
+		Measured(true, time.Minute).Measured(false, time.Second)
+	fail := func(c *store.Cluster) {
+		c.Desired, c.Fencing, c.Replaced = api.ClusterState_CLUSTER_STATE_RUNNING, 2, 1
+		c.Lineage = store.Lineage{Oldest: 1, Origin: 2, Begun: someTime}
+		c.Recovery = store.Recovery{Attempts: 1, Tried: someTime, Phase: store.Pending, Failure: "lost", Noticed: someTime, Refused: someTime, Reason: "no room"}
+		c.Reliability = store.Reliability{Failures: 3, Uptime: time.Hour}
+	}
 	noError(t, e.Store.CreateCluster(ctx, f, demo("c")))
 	noError(t, e.Store.UpdateCluster(ctx, f, "c", func(c *store.Cluster) error {
 		c.State = api.ClusterState_CLUSTER_STATE_RUNNING
@@ -79,6 +86,7 @@ func clusterChange(t *testing.T, e Environment) {
 		c.Reason = "because"
 		c.Spec = []byte("name: c # changed\n")
 		c.Checkpoints = checkpoints
+		fail(c)
 		// Changes that the store must ignore:
 		c.Name, c.Created, c.Epoch = "other", time.Time{}, 99
 		return nil
@@ -90,6 +98,7 @@ func clusterChange(t *testing.T, e Environment) {
 	want.Reason = "because"
 	want.Spec = []byte("name: c # changed\n")
 	want.Checkpoints = checkpoints
+	fail(&want)
 	wantCluster(t, e.Store, want)
 
 	// The caller owns the record that it gets.

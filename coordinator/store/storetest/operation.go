@@ -260,7 +260,7 @@ func renewal(t *testing.T, e Environment) {
 func fencing(t *testing.T, e Environment) {
 	ctx, old := t.Context(), e.Elect()
 	noError(t, e.Store.CreateCluster(ctx, old, demo("c")))
-	op := store.Operation{ID: "one", Kind: store.Start, Cluster: "c", Started: someTime}
+	op := store.Operation{ID: "one", Kind: store.Start, Cluster: "c", Started: someTime, By: "operator x"}
 	noError(t, e.Store.BeginOperation(ctx, old, op, nil))
 	noError(t, e.Store.PutNode(ctx, old, &api.NodeInfo{Name: "n1"}, time.Minute))
 	present := e.Elect()
@@ -290,6 +290,8 @@ func fencing(t *testing.T, e Environment) {
 			"settle":        e.Store.Settle(ctx, f, "c", 1),
 			"register node": e.Store.PutNode(ctx, f, &api.NodeInfo{Name: "n2"}, time.Minute),
 			"forget node":   e.Store.ForgetNode(ctx, f, "n1"),
+			"cordon node":   e.Store.CordonNode(ctx, f, "n1", "x"),
+			"put entry":     e.Store.PutEntry(ctx, f, &api.HistoryEntry{Number: 1}, false),
 			"maintain":      e.Store.Maintain(ctx, f),
 			"renew":         e.Store.Renew(ctx, f),
 		} {

@@ -1,19 +1,18 @@
-package operation
+package spec
 
 import (
 	"fmt"
 	"strings"
 
-	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 )
 
-// sameMachines refuses to restart a cluster whose specification now defines other machines
+// SameMachines refuses to restart a cluster whose specification now defines other machines
 // than the checkpoint contains. These are two different clusters, and only the operator can
 // say which one is meant. Everything else in the specification may differ; the checkpoint's
-// version is used.
-func sameMachines(now, then *spec.Spec) error {
-	was := make(map[string]spec.Guest, len(then.Guests))
+// version is used. The error has the class fault.Mismatch and lists every difference.
+func SameMachines(now, then *Spec) error {
+	was := make(map[string]Guest, len(then.Guests))
 	for _, g := range then.Guests {
 		was[g.Name] = g
 	}
@@ -37,6 +36,7 @@ func sameMachines(now, then *spec.Spec) error {
 		differ(is.Name, "disks", len(is.Disks), len(held.Disks))
 		differ(is.Name, "guest agent", is.GuestAgent, held.GuestAgent)
 		differ(is.Name, "guest tool", is.GuestTool, held.GuestTool)
+		differ(is.Name, "watchdog device", is.WatchdogDevice, held.WatchdogDevice)
 		differ(is.Name, "nics", len(is.NICs), len(held.NICs))
 	}
 	for _, g := range then.Guests {

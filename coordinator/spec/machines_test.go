@@ -1,4 +1,4 @@
-package operation
+package spec_test
 
 import (
 	"strings"
@@ -17,8 +17,8 @@ func TestSameMachines(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		change func(*spec.Spec) // part of the error; empty: no error
-		wants  string           // part of the refusal; empty: none
+		change func(*spec.Spec)
+		wants  string // part of the error; empty: no error
 	}{
 		{"nothing", func(*spec.Spec) {}, ""},
 		{"command line", func(s *spec.Spec) { s.Guests[0].Cmdline = "debug" }, ""},
@@ -32,7 +32,7 @@ func TestSameMachines(t *testing.T) {
 	} {
 		now := then()
 		c.change(now)
-		err := sameMachines(now, then())
+		err := spec.SameMachines(now, then())
 		if c.wants == "" && err != nil || c.wants != "" && (fault.ClassOf(err) != fault.Mismatch || !strings.Contains(err.Error(), c.wants)) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.wants)
 		}

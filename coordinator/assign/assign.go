@@ -1,9 +1,12 @@
-package operation
+// Package assign divides the guests of a specification among the nodes of an inventory. It finds out which
+// nodes can run which guests, and leaves the choice among them to package placement. It does no I/O.
+package assign
 
 import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
@@ -13,58 +16,81 @@ import (
 	"fermata/protocol/fault"
 )
 
-// restriction holds the operator's wishes for a placement, and the guests that it replaces.
-type restriction struct {
-	on       map[string]string // node for each guest
-	nodes    []string          // the only nodes to use; empty: all
-	replaces string            // the cluster whose guests will be gone
-} // the cluster whose guests will be ended first
+// Wishes holds the operator's wishes for one start or restart.
+type Wishes struct {
+	On    map[string]string // node for each guest
+	Nodes []string          // the only nodes to use; empty: all
+}
 
-// place decides on which nodes the guests of a specification run. It changes nothing.
+// AsPinned returns the wish that pinned guests stay where they are. An operator may have placed them on
+// other nodes than the specification names.
+func AsPinned(s *spec.Spec, where map[string]string) Wishes {
+	w := Wishes{On: map[string]string{}}
+	for _, g := range s.Guests {
+		if node := where[g.Name]; g.Node != "" && node != "" {
+			w.On[g.Name] = node
+		}
+	}
+	return w
+}
+
+// Layout says where the guests of a cluster run.
+type Layout struct {
+	Parts []deploy.Part
+	Where map[string]string // node of each guest
+	Notes []string          // wishes of the specification that could not be fulfilled
+}
+
+// Guests decides on which nodes the guests of a specification run, after the present guests of their
+// cluster have ended.
 //
 // On error: class no-space names each guest that fits on no node, and class unavailable a
-// requested node that does not answer.
-func place(s *spec.Spec, seen inventory.Nodes, r restriction) ([]deploy.Part, map[string]string, error) {
+// requested node that does not answer or is cordoned.
+func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) {
 	var infos []*api.NodeInfo
+	var nodes []placement.Node
+	var cordoned []string
 	for _, v := range seen.Usable() {
-		if len(r.nodes) == 0 || slices.Contains(r.nodes, v.Info.GetName()) {
+		if v.Info.GetCordon() != "" {
+			cordoned = append(cordoned, v.Info.GetName())
+			continue
+		}
+		nodes = append(nodes, room(v, s.Name))
+		if len(w.Nodes) == 0 || slices.Contains(w.Nodes, v.Info.GetName()) {
 			infos = append(infos, v.Info)
 		}
 	}
-	cannot, err := unfit(s, infos, r.on)
+	cannot, err := unfit(s, infos, w.On)
 	if err != nil {
-		return nil, nil, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
+		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
 	}
 	guests := make([]placement.Guest, 0, len(s.Guests))
-	wanted := slices.Clone(r.nodes)
+	wanted := slices.Clone(w.Nodes)
 	for _, g := range s.Guests {
 		guests = append(guests, placement.Guest{Name: g.Name, Memory: g.MemoryBytes, VCPUs: g.VCPUs, Pin: g.Node, Unfit: cannot[g.Name]})
-		if on, given := r.on[g.Name]; given {
+		if on, given := w.On[g.Name]; given {
 			wanted = append(wanted, on)
 		} else if g.Node != "" {
 			wanted = append(wanted, g.Node)
 		}
 	}
 	if err := requireUsable(seen, wanted); err != nil {
-		return nil, nil, err
+		return l, err
 	}
-	var nodes []placement.Node
-	for _, v := range seen.Usable() {
-		nodes = append(nodes, room(v, r.replaces))
+	r := placement.Restrictions{On: w.On, Nodes: w.Nodes, AntiAffinity: s.AntiAffinity}
+	plan, err := placement.Plan(nodes, guests, s.Policy, r)
+	if err != nil && len(cordoned) > 0 {
+		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
 	}
-	assigned, err := placement.Plan(nodes, guests, s.Policy, placement.Restrictions{On: r.on, Nodes: r.nodes})
 	if err != nil {
-		return nil, nil, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
+		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
 	}
-	where := make(map[string]string, len(assigned))
-	for _, a := range assigned {
-		where[a.Guest] = a.Node
+	l = Layout{Where: make(map[string]string, len(plan)), Notes: placement.Notes(plan, nodes, guests, s.Policy, r)}
+	for _, a := range plan {
+		l.Where[a.Guest] = a.Node
 	}
-	parts := split(s, seen, where)
-	if err := joinOutside(s, seen, parts); err != nil {
-		return nil, nil, err
-	}
-	return parts, where, nil
+	l.Parts = split(s, seen, l.Where)
+	return l, joinOutside(s, seen, l.Parts)
 }
 
 // joinOutside assigns each uplink to the first node of the cluster that offers its bridge.
@@ -108,13 +134,16 @@ func split(s *spec.Spec, seen inventory.Nodes, where map[string]string) []deploy
 	return parts
 }
 
-// requireUsable refuses requested nodes that are registered but do not answer. Unknown
-// nodes are refused later, by the placement.
+// requireUsable refuses requested nodes that are registered but do not answer, or are cordoned.
+// Unknown nodes are refused later, by the placement.
 func requireUsable(s inventory.Nodes, names []string) error {
 	for _, name := range names {
-		v := s.Find(name)
-		if v != nil && !v.Answered {
+		switch v := s.Find(name); {
+		case v == nil:
+		case !v.Answered:
 			return fault.New(fault.Unavailable, "node %s %s", name, v.Silence())
+		case v.Info.GetCordon() != "":
+			return fault.New(fault.Unavailable, "node %s is cordoned (%s)", name, v.Info.GetCordon())
 		}
 	}
 	return nil
@@ -125,7 +154,7 @@ func requireUsable(s inventory.Nodes, names []string) error {
 func room(v *inventory.Node, replaces string) placement.Node {
 	n := placement.Node{Name: v.Info.GetName(), MemoryFree: v.Info.GetMemoryFreeBytes(), CPUs: v.Info.GetCpus()}
 	for _, g := range v.Info.GetGuests() {
-		if replaces != "" && g.GetCluster() == replaces {
+		if g.GetCluster() == replaces {
 			if !g.GetAdopted() {
 				n.MemoryFree += g.GetMemoryBytes()
 			}

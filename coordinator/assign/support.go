@@ -1,7 +1,6 @@
-package operation
+package assign
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,13 +8,20 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 	"fermata/protocol/text"
 )
 
 // unsupported describes which parts of a guest's machine the agent or the QEMU of a node does
 // not support. It returns an empty string if they support all of them. A QEMU about which the
 // node has reported nothing is assumed to support everything.
-func unsupported(g spec.Guest, node *api.NodeInfo) string {
+func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
+	if s.Policies.Fencing() != fencing.Off && !slices.Contains(node.GetFeatures(), api.FeatureFencing) {
+		return fmt.Sprintf("the agent of node %s is too old to fence guests; upgrade it", node.GetName())
+	}
+	if g.WatchdogDevice && !slices.Contains(node.GetFeatures(), api.FeatureWatchdogDevice) {
+		return fmt.Sprintf("the agent of node %s is too old for watchdog_device; upgrade it", node.GetName())
+	}
 	for _, d := range g.Disks {
 		plain := d.Image == "" && d.SizeBytes == 0 && d.Bus == "" && !d.CDROM && !d.NoFlush
 		if !plain && !slices.Contains(node.GetFeatures(), api.FeatureDiskKinds) {
@@ -87,7 +93,7 @@ func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[st
 				continue
 			}
 			candidates++
-			if r := unsupported(g, n); r != "" {
+			if r := unsupported(s, g, n); r != "" {
 				all[g.Name] = append(all[g.Name], n.GetName())
 				reason = r
 			}
@@ -102,14 +108,9 @@ func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[st
 	return all, nil
 }
 
-// checkSupport refuses a specification that no live node could run. Other nodes are checked
+// CheckSupport refuses a specification that none of the live nodes could run. Other nodes are checked
 // when the cluster starts.
-func (r *Runner) checkSupport(ctx context.Context, s *spec.Spec) error {
-	infos, err := r.Store.Nodes(ctx)
-	if err != nil {
-		return fmt.Errorf("list nodes: %w", err)
-	}
-	infos = slices.DeleteFunc(infos, func(n *api.NodeInfo) bool { return !n.GetAlive() })
-	_, err = unfit(s, infos, nil)
+func CheckSupport(s *spec.Spec, nodes []*api.NodeInfo) error {
+	_, err := unfit(s, slices.DeleteFunc(slices.Clone(nodes), func(n *api.NodeInfo) bool { return !n.GetAlive() }), nil)
 	return err
 }

@@ -10,13 +10,13 @@ import (
 	"fermata/protocol/fault"
 )
 
-// checkHistory compares the fences that a node has obeyed with the fence of this term. A
+// checkRestored compares the fences that a node has obeyed with the fence of this term. A
 // newer fence of the same store normally belongs to a later leader. If there is no later
 // leader, the store was restored to an earlier state, for example from an etcd snapshot,
 // and the fence was issued in the time that was lost. Every node would then refuse this
 // leader and its successors as deposed. The store therefore gets a new identity. Nodes
 // treat it as a new store, obey its leaders, and no longer obey any leader of the old one.
-func (r *Registry) checkHistory(ctx context.Context, node string, fences []*api.Fence) error {
+func (r *Registry) checkRestored(ctx context.Context, node string, fences []*api.Fence) error {
 	var newest uint64
 	for _, f := range fences {
 		if f.GetStore() == r.cfg.Term.Fence().Store {

@@ -1,0 +1,64 @@
+package history
+
+import "slices"
+
+// The kinds of operations.
+const (
+	Create           = "create"
+	Delete           = "delete"
+	Start            = "start"
+	Stop             = "stop"
+	Checkpoint       = "checkpoint"
+	Restart          = "restart"
+	Recovery         = "recovery" // a restart without a command
+	Policy           = "policy"
+	Verify           = "verify" // of one checkpoint
+	Scrub            = "scrub"  // the regular verification of the repository
+	DeleteCheckpoint = "delete-checkpoint"
+	Retention        = "retention" // the automatic deletion of old checkpoints
+	Cordon           = "cordon"
+	Uncordon         = "uncordon"
+	Drain            = "drain"
+	Forget           = "forget"
+)
+
+var operationKinds = []string{
+	Create, Delete, Start, Stop, Checkpoint, Restart, Recovery, Policy, Verify, Scrub, DeleteCheckpoint, Retention,
+	Cordon, Uncordon, Drain, Forget,
+}
+
+// The entry for the end of an operation has the operation's kind, followed by one of these.
+const (
+	Done   = "-done"
+	Failed = "-failed" // or cancelled
+)
+
+// The kinds of other entries.
+const (
+	LeaderElected     = "leader-elected"
+	NodeLost          = "node-lost"
+	NodeBack          = "node-back"
+	GuestExited       = "guest-exited"
+	GuestPanicked     = "guest-panicked"
+	GuestHung         = "guest-hung"
+	GuestPoweredOff   = "guest-powered-off"
+	Fenced            = "fenced"
+	Damage            = "damage"
+	CheckpointMissed  = "checkpoint-missed"
+	RecoveryNeeded    = "recovery-needed" // an operator has to decide
+	CrashLoop         = "crash-loop"
+	RecoveryAbandoned = "recovery-abandoned" // for another reason than a crash loop
+)
+
+// Kinds returns the kinds of all entries, sorted.
+func Kinds() []string {
+	kinds := []string{
+		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
+		CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
+	}
+	for _, k := range operationKinds {
+		kinds = append(kinds, k+Done, k+Failed)
+	}
+	slices.Sort(kinds)
+	return kinds
+}

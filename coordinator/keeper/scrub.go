@@ -1,0 +1,99 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"fermata/coordinator/archive"
+	"fermata/coordinator/history"
+	"fermata/coordinator/record"
+	"fermata/imageio/scrub"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// Verification says how the leader verifies the repository. The zero value never does.
+type Verification struct {
+	Every time.Duration
+	Parts int // each time, it reads one of so many parts of the data; 0: all of it
+}
+
+// maxParts is the limit of scrub.CheckOptions.
+const maxParts = 1 << 16
+
+// Validate reports why the settings cannot be used.
+func (v Verification) Validate() error {
+	switch {
+	case v == Verification{}:
+		return nil
+	case v.Every < time.Second:
+		return fmt.Errorf("every: %s, want at least 1s", v.Every)
+	case v.Parts < 0 || v.Parts > maxParts:
+		return errors.New("part: want 1/1 to 1/65536")
+	}
+	return nil
+}
+
+// Verify verifies one part of the repository in each period, until the keeper is closed. Periods are
+// counted from 1970, so all leaders agree on which part is next.
+func (k *Keeper) Verify(v Verification, a *archive.Archive) {
+	if v.Every == 0 {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.spawn(func() {
+		for k.ctx.Err() == nil {
+			period := k.Clock.Now().UnixNano() / int64(v.Every)
+			begins, next := time.Unix(0, period*int64(v.Every)), time.Unix(0, (period+1)*int64(v.Every))
+			done, err := k.History.Entries(k.ctx, func(e *api.HistoryEntry) bool {
+				op := e.GetOperation()
+				return op.GetKind() == history.Scrub && op.GetBegunUnixNs() >= begins.UnixNano() && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
+			})
+			if err != nil {
+				next = k.Clock.Now().Add(turnRetry)
+			} else if parts := max(v.Parts, 1); len(done) == 0 {
+				k.scrub(a, int(period%int64(parts))+1, parts)
+			}
+			k.sleep(next, nil)
+		}
+	})
+}
+
+func (k *Keeper) scrub(a *archive.Archive, part, parts int) {
+	op := &api.Operation{Kind: history.Scrub, By: history.Automatic, BegunUnixNs: k.Clock.Now().UnixNano()}
+	err := k.History.Run(k.ctx, op, func(ctx context.Context) (history.Result, error) {
+		report, err := a.Scrub(ctx, part, parts)
+		if err != nil && ctx.Err() != nil {
+			err = fault.Wrap(fault.Aborted, context.Cause(ctx), "cancelled")
+		}
+		k.recordDamage(report)
+		return history.Result{Text: fmt.Sprintf("part %d of %d: %d checkpoints, %d bytes read, %d damaged objects",
+			part, parts, report.Checkpoints, report.Bytes, len(report.Damage))}, err
+	})
+	if err != nil && k.ctx.Err() == nil {
+		k.Logger.Error("cannot verify the repository", "error", err)
+	}
+}
+
+// recordDamage adds an entry to the history for each cluster with damaged checkpoints, and one for other
+// damage.
+func (k *Keeper) recordDamage(report scrub.CheckReport) {
+	told := map[string]bool{}
+	tell := func(cluster, what string, d scrub.CheckDamage) {
+		if !told[cluster] {
+			told[cluster] = true
+			k.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: cluster, Text: fmt.Sprintf("%s%s: %s", what, d.Object, d.Reason)})
+		}
+	}
+	for _, d := range report.Damage {
+		for _, hit := range d.Hits {
+			tell(hit.Cluster, record.ID(hit.Cluster, hit.Epoch)+": ", d)
+		}
+		if len(d.Hits) == 0 {
+			tell("", "", d)
+		}
+	}
+}

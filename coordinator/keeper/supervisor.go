@@ -1,0 +1,131 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/recovery"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// supervisor brings one cluster from its observed state to its desired one, as far as its policy allows.
+type supervisor struct {
+	*Keeper
+	cluster string
+}
+
+// errChanged means that a cluster has changed since a decision about it was made.
+var errChanged = errors.New("the cluster has changed")
+
+// look does one thing that is due, and returns when to look again.
+func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
+	c, err := s.Store.Cluster(ctx, s.cluster)
+	if err != nil {
+		return next, err
+	}
+	later := s.Clock.Now().Add(idle)
+	sp, err := spec.Stored(c.Name, c.Spec)
+	if err != nil || c.State == api.ClusterState_CLUSTER_STATE_STARTING || c.State == api.ClusterState_CLUSTER_STATE_STOPPING {
+		return later, nil // the watch reports a damaged record, and the end of an operation wakes us
+	}
+	var f recovery.Failure
+	if sp.Policies.Recovery.Mode != spec.RecoverNever || sp.Policies.Checkpoint.MTBF == spec.LearnMTBF {
+		if f, err = s.observe(ctx, c); err != nil {
+			return next, err
+		}
+	}
+	now := s.Clock.Now()
+	d := recovery.Decide(c, sp, f, now)
+	switch err := s.note(ctx, c, sp, d.Record); {
+	case errors.Is(err, errChanged):
+		return now, nil
+	case err != nil:
+		return next, err
+	case d.Restart:
+		c.Recovery = d.Record
+		return now, s.restart(ctx, c, sp)
+	}
+	return cmp.Or(d.Next, later), nil
+}
+
+// observe returns the failure of a cluster. It asks the nodes only if their registrations leave a doubt.
+func (s *supervisor) observe(ctx context.Context, c store.Cluster) (recovery.Failure, error) {
+	// A new leader knows no lost nodes yet, and must not conclude that a failure is over.
+	if err := s.Nodes.AwaitVerdicts(ctx, c); err != nil {
+		return recovery.Failure{}, err
+	}
+	infos, err := s.Store.Nodes(ctx)
+	if err != nil {
+		return recovery.Failure{}, err
+	}
+	f, sure := recovery.Observe(c, inventory.Registered(infos), s.Nodes.Lost)
+	if sure || f.Causes != 0 {
+		return f, nil
+	}
+	seen, err := s.Nodes.Inventory(ctx)
+	if err != nil {
+		return f, err
+	}
+	if f, sure = recovery.Observe(c, seen, s.Nodes.Lost); !sure && f.Causes == 0 {
+		return f, errors.New("a node that has not reported its guests does not answer")
+	}
+	return f, nil
+}
+
+// note replaces the recovery record of a cluster, and tells operators what they must know. It returns
+// errChanged if c is out of date.
+func (s *supervisor) note(ctx context.Context, c store.Cluster, sp *spec.Spec, r store.Recovery) error {
+	was := c.Recovery
+	if r.Equal(was) {
+		return nil
+	}
+	err := s.update(ctx, s.cluster, func(now *store.Cluster) error {
+		if now.Since != c.Since || now.State != c.State || !now.Recovery.Equal(was) && !now.Recovery.Equal(r) {
+			return errChanged
+		}
+		if now.Recovery.Phase == store.Healthy && r.Phase != store.Healthy {
+			now.Reliability.Failures++
+		}
+		now.Recovery = r
+		return nil
+	})
+	if err != nil || r.Phase == was.Phase {
+		return err
+	}
+	s.Logger.Warn("the state of a cluster's recovery has changed", "cluster", s.cluster, "phase", r.Phase, "failure", r.Failure, "reason", r.Reason)
+	var kind string
+	switch {
+	case r.Phase == store.Asked:
+		kind = history.RecoveryNeeded
+	case r.Phase == store.Abandoned && r.Attempts >= sp.Policies.Recovery.Attempts:
+		kind = history.CrashLoop
+	case r.Phase == store.Abandoned:
+		kind = history.RecoveryAbandoned
+	default:
+		return nil
+	}
+	s.History.Record(&api.HistoryEntry{Kind: kind, Cluster: s.cluster, Text: fmt.Sprintf("%s; %s", r.Failure, r.Reason)})
+	return nil
+}
+
+// restart tries once to restart the cluster, and notes why that has failed.
+func (s *supervisor) restart(ctx context.Context, c store.Cluster, sp *spec.Spec) error {
+	failure := s.Operations.Recover(ctx, c)
+	if failure == nil || ctx.Err() != nil || fault.ClassOf(failure) == fault.Busy {
+		return failure
+	}
+	s.Logger.Warn("automatic recovery failed", "cluster", s.cluster, "error", failure)
+	c, err := s.Store.Cluster(ctx, s.cluster)
+	if err != nil {
+		return err
+	}
+	return s.note(ctx, c, sp, recovery.Failed(c.Recovery, failure, s.Clock.Now()))
+}

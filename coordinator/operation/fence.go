@@ -1,0 +1,103 @@
+package operation
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/coordinator/history"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
+	"fermata/protocol/wait"
+)
+
+// stepFence is the step in which guests of earlier incarnations are cut off, on nodes that do not answer.
+const stepFence = "fence"
+
+// checkFenceable refuses to replace adopted guests of a fenced cluster that still run on a node that answers.
+// The restart would only release them, and they could go on writing to their disks.
+func (r *restart) checkFenceable(ctx context.Context) error {
+	for _, g := range r.seen.Guests(r.cluster) {
+		if !g.GetAdopted() || !mayRun(g) || r.op != "" {
+			continue
+		}
+		if c, err := r.Store.Cluster(ctx, r.cluster); err == nil && c.Fencing != fencing.Off {
+			return fault.New(fault.Busy, "adopted guest %s still runs on node %s, and its cluster is fenced; end its QEMU first", g.GetName(), g.GetNode())
+		}
+	}
+	return nil
+}
+
+// fenceByCommand notes which incarnations are replaced. If they are fenced, it runs the site's command for each
+// of their nodes that is lost.
+func (r *raising) fenceByCommand(ctx context.Context) error {
+	c, err := r.Store.Cluster(ctx, r.cluster)
+	if err != nil {
+		return err
+	}
+	r.fencing = max(r.fencing, c.Fencing, c.Replaced)
+	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+		r.hosts = slices.AppendSeq(r.hosts, maps.Values(c.Assignments))
+	}
+	if r.fencing == fencing.Off || len(r.FenceCommand.Args) == 0 {
+		return nil
+	}
+	var lost []string
+	var g errgroup.Group
+	for _, v := range r.seen {
+		node := v.Info.GetName()
+		if v.Alive || !slices.Contains(r.hosts, node) || slices.Contains(r.cutOff, node) {
+			continue
+		}
+		lost = append(lost, node)
+		r.p(&api.Event{Step: stepFence, Node: node, Text: "running the fence command"})
+		g.Go(func() error {
+			if err := r.FenceCommand.Run(ctx, nil, node); err != nil {
+				return fault.Wrap(fault.Aborted, err, "%s node %s", stepFence, node)
+			}
+			r.History.Record(&api.HistoryEntry{Kind: history.Fenced, Cluster: r.cluster, Node: node, Text: "the fence command has cut the node off"})
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	r.cutOff = append(r.cutOff, lost...)
+	return nil
+}
+
+// outwait waits until nodes have fenced the guests of earlier incarnations by themselves: the nodes that are
+// named, and all that have not answered. An attempt that has failed may have left guests on any of them.
+//
+// Preconditions: the cluster's record names the new incarnation, so those guests get no further lease.
+func (r *raising) outwait(ctx context.Context, nodes []string) error {
+	for _, v := range r.seen {
+		if !v.Answered {
+			nodes = append(nodes, v.Info.GetName())
+		}
+	}
+	for _, node := range r.hosts {
+		if r.seen.Find(node) == nil { // it was forgotten, but may have registered since
+			nodes = append(nodes, node)
+		}
+	}
+	var last string
+	var left time.Duration
+	for _, node := range nodes {
+		d := r.fencing.Wait(r.LeaseTTL) - time.Since(r.Nodes.LeaseBegun(node))
+		if d > left && !slices.Contains(r.cutOff, node) {
+			last, left = node, d
+		}
+	}
+	if left == 0 {
+		return nil
+	}
+	r.Logger.Info("waiting until a node has fenced its guests", "cluster", r.cluster, "node", last, "for", left)
+	r.p(&api.Event{Step: stepFence, Node: last, Text: fmt.Sprintf("waiting %s until the node has fenced its guests", left.Round(100*time.Millisecond))})
+	return wait.For(ctx, left)
+}

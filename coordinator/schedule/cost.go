@@ -1,0 +1,37 @@
+package schedule
+
+import (
+	"time"
+
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+)
+
+// presumedRate is how many bytes of memory a node stores in a second, until a checkpoint has been measured.
+// That is about what two processors reach with incompressible memory (experiments/pause).
+const presumedRate = 256 << 20
+
+// ReadsAll reports whether the next checkpoint of a cluster is the first of its incarnation, which
+// reads everything.
+func ReadsAll(c store.Cluster) bool {
+	return c.Checkpoints.Last.IsZero() || c.Checkpoints.Last.Before(c.Lineage.Begun)
+}
+
+// Cost is the cost model. It estimates how long the next checkpoint of a cluster takes until it is durable,
+// from earlier ones of the same kind. full says whether it reads everything.
+func Cost(c store.Cluster, s *spec.Spec, full bool) store.Estimate {
+	if e := c.Checkpoints.Incremental; !full && e.Mean > 0 {
+		return e
+	}
+	if e := c.Checkpoints.Full; e.Mean > 0 {
+		return e
+	}
+	var most uint64
+	memory := map[string]uint64{} // by node
+	for _, g := range s.Guests {
+		node := c.Assignments[g.Name]
+		memory[node] += g.MemoryBytes
+		most = max(most, memory[node])
+	}
+	return store.Estimate{}.With(time.Second + time.Duration(float64(most)/presumedRate*float64(time.Second)))
+}

@@ -1,0 +1,82 @@
+package labrun
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fermata/coordinator/history"
+)
+
+// PID returns the process ID of the lab itself. While that process is stopped, it replaces no daemon.
+func (l *Lab) PID() int { return l.cmd.Process.Pid }
+
+// Plug connects a node to the lab's network, or cuts it off. The node keeps its repository.
+func (l *Lab) Plug(ctx context.Context, node string, in bool) error {
+	cable, state := "node"+strings.TrimPrefix(node, "n"), "down"
+	if in {
+		state = "up"
+	}
+	pid, err := l.CoordinatorPID() // it runs in the namespace with the other end of the cable
+	if err != nil {
+		return err
+	}
+	out, err := exec.CommandContext(ctx, "nsenter", "-t", strconv.Itoa(pid), "-n", "ip", "link", "set", cable, state).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("set %s %s: %w: %s", cable, state, err, strings.TrimSpace(string(out)))
+	}
+	return nil
+}
+
+// Events returns the entries of the history that have a kind and were recorded after a time.
+func (l *Lab) Events(ctx context.Context, kind string, after time.Time) ([]history.EntryDocument, error) {
+	var doc struct{ Events []history.EntryDocument }
+	err := l.Command(ctx, io.Discard, &doc, "events", "--last", "0", "-o", "json")
+	return slices.DeleteFunc(doc.Events, func(e history.EntryDocument) bool { return e.Kind != kind || !e.Time.After(after) }), err
+}
+
+// AwaitEvent returns the first entry that Events finds, as soon as there is one.
+func (l *Lab) AwaitEvent(ctx context.Context, budget time.Duration, kind string, after time.Time) (e history.EntryDocument, err error) {
+	err = Poll(ctx, budget, "the event "+kind, func() (bool, error) {
+		found, err := l.Events(ctx, kind, after)
+		if len(found) > 0 {
+			e = found[0]
+		}
+		return len(found) > 0, err
+	})
+	return e, err
+}
+
+// Placed is a guest on its node.
+type Placed struct {
+	Name, Node string
+	PID        int
+}
+
+// AwaitCalm waits until all nodes are alive, all guests of a cluster run, and none is left of an earlier
+// incarnation. It returns the guests.
+func (l *Lab) AwaitCalm(ctx context.Context, budget time.Duration, clusterName string) (guests []Placed, err error) {
+	err = Poll(ctx, budget, "all nodes and guests to be back", func() (bool, error) {
+		var nodes struct{ Nodes []struct{ Alive bool } }
+		if err := l.Command(ctx, io.Discard, &nodes, "node", "list", "-o", "json"); err != nil {
+			return false, err
+		}
+		if slices.Contains(nodes.Nodes, struct{ Alive bool }{false}) {
+			return false, nil
+		}
+		var c struct {
+			State             string
+			Guests, Leftovers []Placed
+			Recovery          struct{ Phase string }
+		}
+		err := l.Command(ctx, io.Discard, &c, "cluster", "show", clusterName, "-o", "json")
+		guests = c.Guests
+		return c.State == "running" && len(c.Leftovers) == 0 && c.Recovery.Phase == "", err
+	})
+	return guests, err
+}
