@@ -1,0 +1,30 @@
+package main
+
+import (
+	"testing"
+	"time"
+
+	"fermata/coordinator/spec"
+	"fermata/experiments/result/resulttest"
+	"fermata/protocol/mustrun"
+)
+
+// TestRun_Quick loses one node. Its guest must come back without a command.
+func TestRun_Quick(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.NetNS, mustrun.GuestImage)
+	r := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t)).Rows[0]
+	if len(r.AnsweredS) != 1 || r.NoticedS[0] > r.DecidedS[0] || r.DecidedS[0] > r.AnsweredS[0] {
+		t.Errorf("%+v: want one recovery, with its steps in order", r)
+	}
+}
+
+// The simulation must show that other intervals than Daly's waste more.
+func TestWaste_IsSmallestAtDalysInterval(t *testing.T) {
+	const cost, mtbf = time.Minute, time.Hour
+	at := func(factor float64) time.Duration {
+		return waste(spec.Schedule{Every: spec.Interval(factor * float64(daly(cost, mtbf)))}, cost, mtbf, 1)
+	}
+	if at(1) >= at(0.4) || at(1) >= at(2.5) {
+		t.Errorf("waste: %s at Daly's interval, %s at a shorter and %s at a longer one", at(1), at(0.4), at(2.5))
+	}
+}

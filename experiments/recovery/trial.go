@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"fermata/coordinator/history"
+	"fermata/experiments/guests"
+	"fermata/experiments/labrun"
+	"fermata/protocol/wait"
+)
+
+const (
+	nodes  = 3
+	budget = 2 * time.Minute // of each wait
+	tick   = 50 * time.Millisecond
+)
+
+// measure boots a cluster in a new lab, and loses nodes.
+func measure(ctx context.Context, o options, lease time.Duration, note func(string, ...any)) (r row, err error) {
+	lab, err := labrun.NewScratchOf(ctx, o.scratch, name, nodes, func(l *labrun.Lab) { l.Args = append(l.Args, "--lease", lease.String()) })
+	if err != nil {
+		return r, err
+	}
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			note("%s", lab.Logs())
+		}
+		err = errors.Join(err, lab.End())
+	}()
+	note("lease of %s: booting", lease)
+	if err := lab.BringGuests(ctx, name, o.guestDir, o.memoryMiB, guests.Cluster{Count: o.guests, Work: guests.Idle, Tick: tick}, ticks); err != nil {
+		return r, err
+	}
+	for _, args := range [][]string{
+		{"checkpoint", name},
+		{"cluster", "policy", "set", name, "--every", o.every.String(), "--recovery", "auto", "--reset-after", "0s"},
+		{"rollback", name}, // so that the guests are fenced
+	} {
+		if err := lab.Command(ctx, io.Discard, nil, args...); err != nil {
+			return r, err
+		}
+	}
+	r.LeaseS = lease.Seconds()
+	for i := range o.n {
+		if err := r.lose(ctx, lab.Lab, o); err != nil {
+			return r, err
+		}
+		note("noticed after %.2f s, decided %.2f, restored %.2f, answered %.2f", r.NoticedS[i], r.DecidedS[i], r.RestoredS[i], r.AnsweredS[i])
+	}
+	return r, nil
+}
+
+// ticks reports whether a console has a heartbeat.
+func ticks(console []byte) (found bool) {
+	labrun.Each(console, func(l guests.Line) {
+		_, is := l.Body.(guests.Tick)
+		found = found || is
+	})
+	return found
+}
+
+// lose kills a node with guests at a random time between two checkpoints, measures the recovery, and brings
+// the node back.
+func (r *row) lose(ctx context.Context, lab *labrun.Lab, o options) error {
+	calm := time.Now()
+	placed, err := lab.AwaitCalm(ctx, budget, name)
+	if err != nil {
+		return err
+	}
+	if _, err := lab.AwaitEvent(ctx, budget, history.Checkpoint+history.Done, calm); err != nil {
+		return err
+	}
+	if err := wait.For(ctx, rand.N(o.every)); err != nil {
+		return err
+	}
+	node := placed[rand.N(len(placed))].Node
+	died, err := kill(ctx, lab, node, placed)
+	if err != nil {
+		return err
+	}
+	answered, err := awaitAnswers(ctx, lab, placed, node)
+	if err != nil {
+		return err
+	}
+	lost, err1 := lab.AwaitEvent(ctx, budget, history.NodeLost, died)
+	done, err2 := lab.AwaitEvent(ctx, budget, history.Recovery+history.Done, died)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	var checkpoint struct{ Created time.Time }
+	if err := lab.Command(ctx, io.Discard, &checkpoint, "checkpoints", "show", done.Operation.CheckpointID, "-o", "json"); err != nil {
+		return err
+	}
+	r.NoticedS = append(r.NoticedS, lost.Time.Sub(died).Seconds())
+	r.DecidedS = append(r.DecidedS, done.Operation.Begun.Sub(died).Seconds())
+	r.RestoredS = append(r.RestoredS, done.Time.Sub(died).Seconds())
+	r.AnsweredS = append(r.AnsweredS, answered.Sub(died).Seconds())
+	r.LostIntervals = append(r.LostIntervals, died.Sub(checkpoint.Created).Seconds()/o.every.Seconds())
+	return lab.Plug(ctx, node, true)
+}
+
+// kill cuts a node off and kills its processes. Like a dead machine, it then does not even refuse connections.
+func kill(ctx context.Context, lab *labrun.Lab, node string, placed []labrun.Placed) (died time.Time, err error) {
+	agent, err1 := lab.AgentPID(node)
+	plane, err2 := lab.DataPlanePID(node)
+	if err := errors.Join(err1, err2); err != nil {
+		return died, err
+	}
+	died, err = time.Now(), lab.Plug(ctx, node, false)
+	errs := []error{err, syscall.Kill(agent, syscall.SIGKILL), syscall.Kill(plane, syscall.SIGKILL)}
+	for _, g := range placed {
+		if g.Node == node {
+			errs = append(errs, syscall.Kill(g.PID, syscall.SIGKILL))
+		}
+	}
+	return died, errors.Join(errs...)
+}
+
+// awaitAnswers returns the time at which every guest of the next incarnation has printed a heartbeat, on
+// another node than the dead one. It reads their consoles' files, because commands would take processors from
+// the restart.
+func awaitAnswers(ctx context.Context, lab *labrun.Lab, before []labrun.Placed, dead string) (time.Time, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, budget, fmt.Errorf("the guests have not answered within %s", budget))
+	defer cancel()
+	err := wait.Until(ctx, tick/2, func() (bool, error) {
+		for _, g := range before {
+			if g.Node != dead && labrun.ProcessState(g.PID) != 0 {
+				return false, nil // its console is still the old one
+			}
+		}
+		for _, g := range before {
+			files, _ := filepath.Glob(filepath.Join(lab.Dir, "nodes", "n[^"+dead[1:]+"]", "state", "guests", name+"."+g.Name, "console.log"))
+			if !slices.ContainsFunc(files, isAlive) {
+				return false, nil
+			}
+		}
+		return true, nil
+	})
+	return time.Now(), err
+}
+
+// isAlive reports whether a console has a heartbeat, and has grown a moment ago. That of a dead guest has not.
+func isAlive(path string) bool {
+	info, err := os.Stat(path)
+	if err != nil || time.Since(info.ModTime()) > 10*tick {
+		return false
+	}
+	console, _ := os.ReadFile(path) // it may just have been removed
+	return ticks(console)
+}
