@@ -67,7 +67,7 @@ func (m *fakeMachine) Lend(context.Context, *os.File) (int, func() error, error)
 	return 0, nil, vmm.ErrUnsupported
 }
 
-func (m *fakeMachine) StepClock(context.Context) error { return vmm.ErrUnsupported }
+func (m *fakeMachine) DialAgent(context.Context) (net.Conn, error) { return nil, vmm.ErrUnsupported }
 
 func (m *fakeMachine) DialTool(ctx context.Context) (net.Conn, error) {
 	select {
@@ -262,6 +262,7 @@ func newRig(t *testing.T, guests int) *rig {
 		must(a.host.Journal.PutGuest(journal.Guest{Cluster: "c", Name: name, Created: true}))
 		must(a.host.Hide(t.Context(), g, extent.Set{}, extent.Set{}))
 		a.host.OpenTool(c, g)
+		a.host.OpenHooks(g, false)
 		c.Complete(g)
 		a.host.Watch(c, g)
 		b.machines = append(b.machines, m)

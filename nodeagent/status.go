@@ -16,6 +16,7 @@ import (
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
+	"fermata/protocol/text"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
@@ -44,6 +45,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		for _, g := range c.Guests() {
 			s := a.statusOf(g)
 			s.Nics = cardStatus(g, stats.Ports)
+			if err := g.Hooks.Problem(); err != nil {
+				s.Reason = text.OneLine(err)
+			}
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)
 			wg.Go(func() { a.askMachine(ctx, c, g, s) })

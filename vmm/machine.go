@@ -147,14 +147,12 @@ type DiskFlusher interface {
 	FlushDisks(ctx context.Context) error
 }
 
-// ClockStepper is implemented by machines that can set their guest's clock.
-type ClockStepper interface {
-	// StepClock sets the guest's real-time clock to the host's, and returns when the
-	// guest has done so. The guest's monotonic clock does not jump.
+// AgentHolder is implemented by machines whose guest has a port for QEMU's guest agent.
+type AgentHolder interface {
+	// DialAgent connects to the port, which serves one caller at a time.
 	//
-	// Preconditions: the guest runs.
-	// Errors wrap ErrUnsupported if the machine has no connection to a guest agent.
-	StepClock(ctx context.Context) error
+	// Errors wrap ErrUnsupported if the machine has no such port.
+	DialAgent(ctx context.Context) (net.Conn, error)
 }
 
 // Part is a part of one RAM block.

@@ -22,6 +22,9 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 	if g.WatchdogDevice && !slices.Contains(node.GetFeatures(), api.FeatureWatchdogDevice) {
 		return fmt.Sprintf("the agent of node %s is too old for watchdog_device; upgrade it", node.GetName())
 	}
+	if g.Hooks != nil && !slices.Contains(node.GetFeatures(), api.FeatureHooks) {
+		return fmt.Sprintf("the agent of node %s is too old for hooks; upgrade it", node.GetName())
+	}
 	for _, d := range g.Disks {
 		plain := d.Image == "" && d.SizeBytes == 0 && d.Bus == "" && !d.CDROM && !d.NoFlush
 		if !plain && !slices.Contains(node.GetFeatures(), api.FeatureDiskKinds) {

@@ -203,6 +203,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 		Cluster: name, Epoch: epoch, Label: c.req.GetLabel(), Request: c.req.GetRequestId(), Spec: c.cluster.Spec, Fence: c.Term.Fence().API(),
 		ChannelsRecorded: !c.req.GetDiscardChannels(), Cut: c.options.Cut,
 		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun, Estimate: c.estimate.Mean,
+		GuestTimeout: c.spec.Policies.GuestTimeout,
 	}, skew)
 	err = c.Rounds.Run(c.Term.Context(), ctx, rounds.Job{
 		Round: id, Fence: c.Term.Fence().API(), Members: c.members,
@@ -219,6 +220,9 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	done, err := outcome.Checkpoint()
 	if err != nil {
 		return nil, err
+	}
+	for _, warning := range done.GetWarnings() {
+		c.Logger.Warn("checkpoint has a warning", "cluster", name, "epoch", epoch, "warning", warning)
 	}
 	c.Logger.Info("checkpoint taken", "cluster", name, "epoch", epoch, "resumed", time.Duration(done.ResumedUs)*time.Microsecond,
 		"stored-bytes", done.StoredBytes, "elapsed", time.Since(c.begun))

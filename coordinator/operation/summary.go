@@ -17,7 +17,7 @@ import (
 // summary describes the result of an operation for the history. result may be nil.
 func summary(result *api.Event) history.Result {
 	if c := result.GetCheckpoint(); c != nil {
-		return history.Result{Text: "took " + c.GetId(), Checkpoint: c.GetId()}
+		return history.Result{Text: strings.Join(append([]string{"took " + c.GetId()}, c.GetWarnings()...), "; "), Checkpoint: c.GetId()}
 	}
 	report := result.GetRestart()
 	if report == nil {

@@ -50,6 +50,8 @@ type Taken struct {
 	Begun    time.Time     // when the operator's request arrived
 	Resumed  time.Time     // when all guests ran again
 	Estimate time.Duration // of the time from Begun until the checkpoint is durable; 0: none
+
+	GuestTimeout time.Duration // see spec.Policies
 }
 
 // summary is the manifest's report, which package manifest does not interpret.
@@ -58,6 +60,8 @@ type summary struct {
 	QEMUVersion    string `json:"qemu_version"`
 	Cut            string `json:"cut"`
 	Request        string `json:"request,omitempty"` // ID of the request that led to the checkpoint
+
+	GuestTimeoutUS uint64 `json:"guest_timeout_us,omitempty"`
 }
 
 // networks describes the cluster's networks in a manifest.
@@ -79,7 +83,7 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 	if t.Estimate > 0 {
 		m.Stats.TimingsUS[timingEstimate] = micros(t.Estimate)
 	}
-	sum := summary{Cut: t.Cut.String(), Request: t.Request}
+	sum := summary{Cut: t.Cut.String(), Request: t.Request, GuestTimeoutUS: micros(t.GuestTimeout)}
 	var stops []int64
 	var versions []string
 	for _, image := range t.Images {

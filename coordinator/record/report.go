@@ -2,14 +2,18 @@ package record
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/round"
+	"fermata/protocol/text"
 )
 
 // encodeReport encodes the report of a guest for its manifest, which does not interpret it.
@@ -86,7 +90,38 @@ func Checkpoint(m *manifest.Manifest) (*api.Checkpoint, error) {
 		c.TakenBytes += r.GetTakenBytes()
 		c.FramesDiscarded += r.GetFramesDiscarded()
 	}
+	c.Warnings = warnings(c.Guests, sum.GuestTimeoutUS)
 	return c, nil
+}
+
+// warnings returns at most one warning of each kind, however many guests it applies to. timeoutUS is the
+// guests' own timeout, or 0.
+func warnings(guests []*api.GuestReport, timeoutUS uint64) (all []string) {
+	add := func(texts []string) {
+		if len(texts) > 1 {
+			texts[0] += fmt.Sprintf(" (%d guests have such a problem)", len(texts))
+		}
+		all = append(all, texts[:min(len(texts), 1)]...)
+	}
+	var failed, late []string
+	for _, g := range slices.SortedStableFunc(slices.Values(guests), func(a, b *api.GuestReport) int { return cmp.Compare(interruptionUS(b), interruptionUS(a)) }) {
+		if g.GetHookProblem() != "" {
+			failed = append(failed, fmt.Sprintf("guest %s: %s", g.GetName(), text.Shown(g.GetHookProblem())))
+		}
+		if us := interruptionUS(g); timeoutUS > 0 && us > timeoutUS {
+			late = append(late, fmt.Sprintf("guest %s was interrupted for %s, but guest_timeout is %s",
+				g.GetName(), time.Duration(us)*time.Microsecond, time.Duration(timeoutUS)*time.Microsecond))
+		}
+	}
+	add(failed)
+	add(late)
+	return all
+}
+
+// interruptionUS returns how late a guest may have answered a frame: the frame waited for the guest's cut and
+// during its silence, and then the guest waited for a page.
+func interruptionUS(g *api.GuestReport) uint64 {
+	return g.GetEarlyUs() + max(g.GetSilentUs(), g.GetPauseUs()) + g.GetLongestWaitUs()
 }
 
 // ID returns the name of a checkpoint, CLUSTER@EPOCH.

@@ -143,13 +143,16 @@ func (s *Spec) decodePlacement(at place) {
 }
 
 func (s *Spec) decodePolicies(at place) {
-	f, _ := at.fields("pause_budget", "skew_budget", "outside", "checkpoint", "recovery", "fence")
+	f, _ := at.fields("pause_budget", "skew_budget", "guest_timeout", "outside", "checkpoint", "recovery", "fence")
 	s.Policies.decodeRecovery(f)
 	if p, given := f["pause_budget"]; given {
 		s.Policies.PauseBudget = p.duration(minPauseBudget, maxPauseBudget)
 	}
 	if p, given := f["skew_budget"]; given {
 		s.Policies.SkewBudget = p.duration(0, maxSkewBudget)
+	}
+	if p, given := f["guest_timeout"]; given {
+		s.Policies.GuestTimeout = p.duration(0, maxInterval)
 	}
 	if p, given := f["outside"]; given {
 		s.Policies.Outside = p.outside()
@@ -160,7 +163,7 @@ func (s *Spec) decodePolicies(at place) {
 }
 
 // templateKeys are the keys of defaults. A guest can have the same keys.
-var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "excluded_memory"}
+var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
 
 // guestKeys are the keys of one entry of guests.
 var guestKeys = append([]string{"name", "count", "prefix", "adopt"}, templateKeys...)

@@ -15,7 +15,7 @@ import (
 // reference is the document that lists all keys.
 const reference = "../../docs/specification.md"
 
-// minimal has every mapping of a specification, with only the required keys. %[1]s to %[11]s stand
+// minimal has every mapping of a specification, with only the required keys. %[1]s to %[12]s stand
 // for further keys in each of them.
 const minimal = `
 name: c
@@ -26,6 +26,8 @@ guests:
     disks: [{name: root, path: /root.img, format: raw %[4]s}]
     nics: [{network: lan %[5]s}]
     excluded_memory: [{start: 0x1000, size: 4KiB %[6]s}]
+    guest_agent: true
+    hooks: {after: [sync] %[12]s}
     %[3]s
 placement: {policy: spread %[7]s}
 policies: {outside: drop %[8]s, checkpoint: {every: 5m, keep: {last: 1 %[10]s} %[9]s}, recovery: {mode: ask %[11]s}}
@@ -46,6 +48,7 @@ var sections = []struct{ heading, path string }{
 	{"Regular checkpoints", "policies checkpoint"},
 	{"Checkpoints to keep", "policies checkpoint keep"},
 	{"Recovery", "policies recovery"},
+	{"Hooks", "guests hooks"},
 }
 
 // documented is an entry of the reference, such as "- `mtu` (576 to 9216, default `1500`): …".
@@ -122,7 +125,7 @@ func TestReference_NamesTheDefaults(t *testing.T) {
 		for _, m := range documented.FindAllStringSubmatch(section(t, s.heading), -1) {
 			said := stated.FindStringSubmatch(m[2])
 			value, filled := values[m[1]]
-			if said == nil || !filled { // the canonical form omits some defaults
+			if said == nil || !filled || m[1] == "guest_agent" { // the canonical form omits some defaults, and hooks need an agent
 				continue
 			}
 			compared++

@@ -3,6 +3,7 @@ package spec
 import (
 	"bytes"
 	"fmt"
+	"time"
 
 	"fermata/imageio/extent"
 
@@ -34,9 +35,10 @@ type (
 		SkewBudget  string `yaml:"skew_budget"`
 		Outside     string `yaml:"outside"`
 
-		Checkpoint *fileSchedule `yaml:"checkpoint,omitempty"`
-		Recovery   *fileRecovery `yaml:"recovery,omitempty"`
-		Fence      Fence         `yaml:"fence,omitempty"`
+		GuestTimeout time.Duration `yaml:"guest_timeout,omitempty"`
+		Checkpoint   *fileSchedule `yaml:"checkpoint,omitempty"`
+		Recovery     *fileRecovery `yaml:"recovery,omitempty"`
+		Fence        Fence         `yaml:"fence,omitempty"`
 	}
 	fileGuest struct {
 		Name    string     `yaml:"name"`
@@ -57,6 +59,7 @@ type (
 		GuestTool      bool `yaml:"guest_tool,omitempty"`
 		WatchdogDevice bool `yaml:"watchdog_device,omitempty"`
 
+		Hooks          *Hooks      `yaml:"hooks,omitempty"`
 		ExcludedMemory []fileRange `yaml:"excluded_memory,omitempty"`
 	}
 	fileRange struct {
@@ -94,6 +97,7 @@ func (s *Spec) Encode() ([]byte, error) {
 		Policies: filePolicies{
 			PauseBudget: s.Policies.PauseBudget.String(), SkewBudget: s.Policies.SkewBudget.String(), Outside: s.Policies.Outside.String(),
 			Checkpoint: fileScheduleOf(s.Policies.Checkpoint), Recovery: fileRecoveryOf(s.Policies.Recovery), Fence: s.Policies.Fence,
+			GuestTimeout: s.Policies.GuestTimeout,
 		},
 	}
 	for _, n := range s.Networks {
@@ -137,7 +141,8 @@ func fileGuestOf(g *Guest) fileGuest {
 		Cmdline: escape(g.Cmdline),
 		Node:    g.Node,
 
-		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice, ExcludedMemory: fileRanges(g.ExcludedMemory),
+		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice,
+		Hooks: g.Hooks, ExcludedMemory: fileRanges(g.ExcludedMemory),
 	}
 	for _, d := range g.Disks {
 		disk := fileDisk{

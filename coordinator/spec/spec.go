@@ -116,10 +116,13 @@ type Policies struct {
 	// the clocks of their nodes. A checkpoint whose cuts are further apart fails. No guest
 	// is paused for it. 0: only the pause budget limits this time.
 	SkewBudget time.Duration
-	Outside    outside.Policy // default for uplinks without a policy
-	Checkpoint Schedule
-	Recovery   Recovery
-	Fence      Fence
+	// GuestTimeout is the silence after which the guests take each other for dead. A checkpoint that
+	// interrupts a guest for longer has a warning. 0: there is none.
+	GuestTimeout time.Duration
+	Outside      outside.Policy // default for uplinks without a policy
+	Checkpoint   Schedule
+	Recovery     Recovery
+	Fence        Fence
 }
 
 // Guest is one virtual machine.
@@ -139,6 +142,7 @@ type Guest struct {
 	GuestAgent     bool   // the guest runs QEMU's guest agent
 	GuestTool      bool   // the guest has a port for fermata-guest
 	WatchdogDevice bool   // the guest has a device that ends it if it hangs
+	Hooks          *Hooks // nil: none; shared between guests
 
 	// ExcludedMemory is never read. A restart fills it with zeros. The ranges are whole pages of
 	// guest-physical memory, in the order of the file.
@@ -199,6 +203,7 @@ func (s *Spec) GuestSpecs() []*api.GuestSpec {
 			GuestAgent:     g.GuestAgent,
 			GuestTool:      g.GuestTool,
 			WatchdogDevice: g.WatchdogDevice,
+			Hooks:          g.Hooks.api(),
 		}
 		for _, r := range g.ExcludedMemory {
 			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})

@@ -89,6 +89,9 @@ func decodeTemplate(f map[string]place) *template {
 	if p, given := f["watchdog_device"]; given {
 		g.WatchdogDevice = p.boolean()
 	}
+	if p, given := f["hooks"]; given {
+		g.Hooks = decodeHooks(p)
+	}
 	if p, given := f["excluded_memory"]; given {
 		g.ExcludedMemory = decodeRanges(p)
 	}
@@ -174,6 +177,9 @@ func (t *template) decodeNICs(at place) {
 func (t *template) check(at place) {
 	if !t.hasMemory {
 		missing(at, "memory")
+	}
+	if t.guestBase.Hooks != nil && !t.guestBase.GuestAgent {
+		at.problem("hooks need guest_agent: true")
 	}
 	if t.kernel.text == "" && !t.kernel.bad {
 		if t.initrd.text != "" {

@@ -9,6 +9,7 @@
 package guest
 
 import (
+	"fermata/nodeagent/hooks"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
@@ -34,6 +35,7 @@ type Guest struct {
 
 	Bases          hostfile.Bases  // images below the guest's disks
 	ExcludedMemory *ExcludedMemory // nil until Machine is set
+	Hooks          *hooks.Hooks    // every complete guest has them
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

@@ -19,7 +19,7 @@ type Machine interface {
 	vmm.Machine
 	vmm.NICHolder
 	vmm.Process
-	vmm.ClockStepper
+	vmm.AgentHolder
 	vmm.Locator
 	vmm.ToolHolder
 	vmm.DiskWatcher

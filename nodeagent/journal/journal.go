@@ -96,6 +96,8 @@ type Guest struct {
 	Zeroed         []extent.Extent `json:"zeroed,omitempty"`
 	// Lacked names the memory blocks missing in the checkpoint that the guest was restored from.
 	Lacked Lacked `json:"lacked,omitzero"`
+	// Quiesced says that the guest may still be in the state into which its hooks bring it before a cut.
+	Quiesced bool `json:"quiesced,omitempty"`
 }
 
 // Lacked lists the memory blocks of a guest's machine that were missing in its checkpoint, as text

@@ -71,6 +71,7 @@ func (b *builder) make(ctx context.Context) (err error) {
 		}
 	}
 	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()
+	rec.Quiesced = b.image != nil && g.Spec.Hooks != nil // as it was at the cut
 	if err := k.Host.Journal.PutGuest(rec); err != nil {
 		return err
 	}
@@ -78,6 +79,7 @@ func (b *builder) make(ctx context.Context) (err error) {
 		return err
 	}
 	k.Host.OpenTool(b.cluster, g)
+	k.Host.OpenHooks(g, rec.Quiesced)
 	b.cluster.Complete(g)
 	k.Host.Watch(b.cluster, g)
 	k.identifyLater(g)

@@ -62,6 +62,7 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	g.Unwatch()
 	c.SetAside(g)
 	g.CloseTool()
+	g.CloseHooks()
 	switch err := g.Attach(ctx); {
 	case errors.Is(err, vmm.ErrGone):
 	case err != nil:

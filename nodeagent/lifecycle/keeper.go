@@ -69,6 +69,7 @@ func detach(c *guest.Cluster) error {
 	for _, g := range c.All() {
 		g.Unwatch()
 		g.CloseTool()
+		g.CloseHooks()
 		errs = append(errs, g.Detach())
 	}
 	return errors.Join(errs...)

@@ -75,7 +75,7 @@ func (adopted) checkSpec(spec *api.GuestSpec) error {
 		return fault.New(fault.Invalid, "guest %s: adopt: path %q is not absolute", spec.GetName(), spec.Adopt)
 	}
 	if spec.MemoryBytes != 0 || spec.Vcpus != 0 || spec.Machine != "" || spec.Cpu != "" || spec.Accel != "" ||
-		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool || spec.WatchdogDevice {
+		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool || spec.WatchdogDevice || spec.Hooks != nil {
 		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
 	}
 	return nil

@@ -134,6 +134,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 	switch err := k.takeBack(ctx, c, g, rec, known); {
 	case err == nil:
 		k.Host.OpenTool(c, g)
+		k.Host.OpenHooks(g, rec.Quiesced)
 		c.Complete(g)
 		k.Host.Watch(c, g)
 		g.Bases.Load(rec.Bases)

@@ -17,6 +17,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
+	"fermata/vmm/guestagent"
 )
 
 // releaseRetry is the time between two attempts to resume guests that were released before the
@@ -83,7 +84,7 @@ func (k *Keeper) StepClocks(ctx context.Context, req *api.StepClocksRequest) (*a
 			if err := guest.Machine.Continue(ctx); err != nil {
 				return fmt.Errorf("continue guest %s: %w", guest.Spec.Name, err)
 			}
-			if err := guest.Machine.StepClock(ctx); err != nil {
+			if err := stepClock(ctx, guest); err != nil {
 				k.Host.Log.Warn("cannot set the guest's clock", "cluster", c.Name, "guest", guest.Spec.Name, "error", err)
 				failed[i] = fmt.Sprintf("%s: %s", guest.Spec.Name, err)
 			}
@@ -94,6 +95,13 @@ func (k *Keeper) StepClocks(ctx context.Context, req *api.StepClocksRequest) (*a
 		return nil, err
 	}
 	return &api.StepClocksReply{Failed: slices.DeleteFunc(failed, func(s string) bool { return s == "" })}, nil
+}
+
+func stepClock(ctx context.Context, g *guest.Guest) error {
+	if err := g.Hooks.Thaw(ctx); err != nil {
+		return err
+	}
+	return guestagent.Agent(g.Machine.DialAgent).SetClock(ctx)
 }
 
 // letRun resumes all guests of a released cluster and opens their ingress. If one fails, it still
@@ -117,6 +125,7 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 				return
 			}
 			errs[i] = k.Wire.Ungate(g)
+			g.Hooks.After()
 		})
 	}
 	wg.Wait()

@@ -30,6 +30,9 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		if g.ran { // its saved state is not consistent
 			return nil, fault.New(fault.Deadline, "guest %s ran before it was saved: another program resumed it, or its pause budget of %s is used up", g.Spec.Name, s.budget)
 		}
+		if err := g.notQuiesced(g.Hooks.Expired()); err != nil {
+			return nil, fmt.Errorf("quiesce: guest %s: %w", g.Spec.Name, err)
+		}
 	}
 	if err := s.each(ctx, "persist", s.open); err != nil {
 		return nil, err
@@ -53,6 +56,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		if err != nil {
 			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
 		}
+		g.noteHook(g.Hooks.Await(ctx))
 		image.Guests = append(image.Guests, gi)
 		image.Reports = append(image.Reports, g.report)
 	}

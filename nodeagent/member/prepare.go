@@ -77,6 +77,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	if err != nil {
 		return next, err
 	}
+	if err := s.each(ctx, "quiesce", quiesce); err != nil { // first, because a guest that is frozen flushes its caches
+		return next, err
+	}
 	// The disks write most of their data now, so that the flush before the pause is short.
 	err = s.each(ctx, "flush disks", func(ctx context.Context, g *guestCut) error { return s.askDisksWithin(ctx, g, writeBack) })
 	if err != nil {

@@ -71,6 +71,7 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 	if err == nil {
 		g.phase = runs
 	}
+	defer g.Hooks.After()
 	if stood {
 		g.times.begin(stepEnd)
 		g.times.enter(g.report)

@@ -116,6 +116,7 @@ func (s *session) discard() error {
 	s.endCut()
 	var errs []error
 	for _, g := range s.guests {
+		g.Hooks.After() // in case the round has ended before the cut
 		for _, v := range g.volumes {
 			errs = append(errs, v.instant.Close(), v.Disarm())
 		}

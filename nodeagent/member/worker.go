@@ -83,6 +83,7 @@ func (w *worker) run(ctx context.Context) {
 				if err := errors.Join(w.free(), w.untrack()); err != nil {
 					w.rounds.node.Host.Log.Error("cannot clean up after the last round", "cluster", w.rounds.cluster.Name, "error", err)
 				}
+				w.awaitHooks()
 				return
 			}
 		}

@@ -4,8 +4,11 @@ package api
 const (
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
+	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
 // Features returns NodeInfo.Features for an agent of this version.
-func Features() []string { return []string{FeatureDiskKinds, FeatureFencing, FeatureWatchdogDevice} }
+func Features() []string {
+	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureWatchdogDevice}
+}

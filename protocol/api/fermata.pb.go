@@ -3865,6 +3865,7 @@ type Checkpoint struct {
 	OffFabric     []string `protobuf:"bytes,23,rep,name=off_fabric,json=offFabric,proto3" json:"off_fabric,omitempty"`
 	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                    // networks that are bridges of the nodes, so their frames are not recorded
 	EstimateUs    uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
+	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // problems that did not abort the checkpoint
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4074,6 +4075,13 @@ func (x *Checkpoint) GetEstimateUs() uint64 {
 	return 0
 }
 
+func (x *Checkpoint) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // GuestReport describes how one guest was captured in a checkpoint.
 type GuestReport struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -4133,6 +4141,7 @@ type GuestReport struct {
 	// because it equals blocks of disks or base images.
 	MemoryOnDiskBytes uint64        `protobuf:"varint,38,opt,name=memory_on_disk_bytes,json=memoryOnDiskBytes,proto3" json:"memory_on_disk_bytes,omitempty"`
 	Disks             []*DiskReport `protobuf:"bytes,39,rep,name=disks,proto3" json:"disks,omitempty"`
+	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"` // a failure of its hooks that did not abort the checkpoint
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4438,6 +4447,13 @@ func (x *GuestReport) GetDisks() []*DiskReport {
 		return x.Disks
 	}
 	return nil
+}
+
+func (x *GuestReport) GetHookProblem() string {
+	if x != nil {
+		return x.HookProblem
+	}
+	return ""
 }
 
 // DiskReport describes a disk in a checkpoint.
@@ -5621,6 +5637,7 @@ type GuestSpec struct {
 	// excluded_memory is never read by a checkpoint. The journals of agents use its JSON name.
 	ExcludedMemory []*MemoryRange `protobuf:"bytes,15,rep,name=excluded_memory,json=confidential,proto3" json:"excluded_memory,omitempty"`
 	WatchdogDevice bool           `protobuf:"varint,16,opt,name=watchdog_device,json=watchdogDevice,proto3" json:"watchdog_device,omitempty"` // the guest has a watchdog device, which ends it if it hangs
+	Hooks          *GuestHooks    `protobuf:"bytes,17,opt,name=hooks,proto3" json:"hooks,omitempty"`                                          // absent: none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5767,6 +5784,90 @@ func (x *GuestSpec) GetWatchdogDevice() bool {
 	return false
 }
 
+func (x *GuestSpec) GetHooks() *GuestHooks {
+	if x != nil {
+		return x.Hooks
+	}
+	return nil
+}
+
+// GuestHooks quiesce a guest around each cut, through its guest agent.
+type GuestHooks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Before        []string               `protobuf:"bytes,1,rep,name=before,proto3" json:"before,omitempty"`                         // program and arguments; runs first
+	Freeze        bool                   `protobuf:"varint,2,opt,name=freeze,proto3" json:"freeze,omitempty"`                        // freeze its file systems
+	After         []string               `protobuf:"bytes,3,rep,name=after,proto3" json:"after,omitempty"`                           // runs last, also in a guest that was restored
+	TimeoutMs     uint64                 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // for all that precedes the cut, and again for all that follows it
+	Optional      bool                   `protobuf:"varint,5,opt,name=optional,proto3" json:"optional,omitempty"`                    // a checkpoint is taken even if the guest cannot be quiesced
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GuestHooks) Reset() {
+	*x = GuestHooks{}
+	mi := &file_fermata_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GuestHooks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GuestHooks) ProtoMessage() {}
+
+func (x *GuestHooks) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
+func (*GuestHooks) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *GuestHooks) GetBefore() []string {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *GuestHooks) GetFreeze() bool {
+	if x != nil {
+		return x.Freeze
+	}
+	return false
+}
+
+func (x *GuestHooks) GetAfter() []string {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *GuestHooks) GetTimeoutMs() uint64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *GuestHooks) GetOptional() bool {
+	if x != nil {
+		return x.Optional
+	}
+	return false
+}
+
 // MemoryRange is a range of guest-physical memory that consists of whole pages of 4 KiB.
 type MemoryRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5778,7 +5879,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5790,7 +5891,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +5904,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -5855,7 +5956,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5867,7 +5968,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5880,7 +5981,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -5989,7 +6090,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6001,7 +6102,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6014,7 +6115,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NICSpec) GetName() string {
@@ -6066,7 +6167,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6078,7 +6179,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6091,7 +6192,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Peer) GetNode() string {
@@ -6126,7 +6227,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6239,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6252,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -6189,7 +6290,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6201,7 +6302,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6214,7 +6315,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -6299,7 +6400,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6311,7 +6412,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6324,7 +6425,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -6352,7 +6453,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6465,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6478,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -6419,7 +6520,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6532,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6545,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -6516,7 +6617,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6528,7 +6629,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6541,7 +6642,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -6575,7 +6676,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6587,7 +6688,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6600,7 +6701,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -6626,7 +6727,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6638,7 +6739,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6651,7 +6752,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -6671,7 +6772,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +6784,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +6797,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -6722,7 +6823,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6734,7 +6835,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6747,7 +6848,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -6767,7 +6868,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6779,7 +6880,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6792,7 +6893,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -6817,7 +6918,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6829,7 +6930,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6842,7 +6943,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -6857,7 +6958,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6869,7 +6970,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6882,7 +6983,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -6923,7 +7024,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6935,7 +7036,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6948,7 +7049,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -7022,7 +7123,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7034,7 +7135,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7047,7 +7148,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 type CutRoundRequest struct {
@@ -7059,7 +7160,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7172,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7185,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -7102,7 +7203,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7114,7 +7215,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7127,7 +7228,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 type PersistRoundRequest struct {
@@ -7139,7 +7240,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7151,7 +7252,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7164,7 +7265,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -7185,7 +7286,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7298,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7311,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -7250,7 +7351,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7262,7 +7363,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7275,7 +7376,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -7345,7 +7446,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7357,7 +7458,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7370,7 +7471,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -7436,7 +7537,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7448,7 +7549,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7461,7 +7562,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -7513,7 +7614,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7525,7 +7626,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7538,7 +7639,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -7586,7 +7687,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7598,7 +7699,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7712,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -7636,7 +7737,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7749,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7661,7 +7762,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -7931,7 +8032,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xb4\x06\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xd0\x06\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -7966,7 +8067,8 @@ const file_fermata_proto_rawDesc = "" +
 	"unrecorded\x18\x18 \x03(\tR\n" +
 	"unrecorded\x12\x1f\n" +
 	"\vestimate_us\x18\x19 \x01(\x04R\n" +
-	"estimateUs\"\xa1\n" +
+	"estimateUs\x12\x1a\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xc4\n" +
 	"\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -8015,7 +8117,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fdisk_read_bytes\x18$ \x01(\x04R\rdiskReadBytes\x12*\n" +
 	"\x11disks_full_reason\x18% \x01(\tR\x0fdisksFullReason\x12/\n" +
 	"\x14memory_on_disk_bytes\x18& \x01(\x04R\x11memoryOnDiskBytes\x12,\n" +
-	"\x05disks\x18' \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\"\xa5\x01\n" +
+	"\x05disks\x18' \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\x12!\n" +
+	"\fhook_problem\x18( \x01(\tR\vhookProblem\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -8125,7 +8228,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xf8\x03\n" +
+	"\x0fDescribeRequest\"\xa6\x04\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -8145,7 +8248,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"guest_tool\x18\x0e \x01(\bR\tguestTool\x12>\n" +
 	"\x0fexcluded_memory\x18\x0f \x03(\v2\x17.fermata.v1.MemoryRangeR\fconfidential\x12'\n" +
-	"\x0fwatchdog_device\x18\x10 \x01(\bR\x0ewatchdogDevice\"9\n" +
+	"\x0fwatchdog_device\x18\x10 \x01(\bR\x0ewatchdogDevice\x12,\n" +
+	"\x05hooks\x18\x11 \x01(\v2\x16.fermata.v1.GuestHooksR\x05hooks\"\x8d\x01\n" +
+	"\n" +
+	"GuestHooks\x12\x16\n" +
+	"\x06before\x18\x01 \x03(\tR\x06before\x12\x16\n" +
+	"\x06freeze\x18\x02 \x01(\bR\x06freeze\x12\x14\n" +
+	"\x05after\x18\x03 \x03(\tR\x05after\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x04 \x01(\x04R\ttimeoutMs\x12\x1a\n" +
+	"\boptional\x18\x05 \x01(\bR\boptional\"9\n" +
 	"\vMemoryRange\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"\xee\x02\n" +
@@ -8402,7 +8514,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -8481,42 +8593,43 @@ var file_fermata_proto_goTypes = []any{
 	(*Fence)(nil),                   // 74: fermata.v1.Fence
 	(*DescribeRequest)(nil),         // 75: fermata.v1.DescribeRequest
 	(*GuestSpec)(nil),               // 76: fermata.v1.GuestSpec
-	(*MemoryRange)(nil),             // 77: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 78: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 79: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 80: fermata.v1.Peer
-	(*PeerCard)(nil),                // 81: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 82: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 83: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 84: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 85: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 86: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 87: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 88: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 89: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 90: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 91: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 92: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 93: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 94: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 95: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 96: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 97: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 98: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 99: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 100: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 101: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 102: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 103: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 104: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 105: fermata.v1.FinishRoundReply
-	nil,                             // 106: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 107: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 108: fermata.v1.NICStatus.DropsEntry
+	(*GuestHooks)(nil),              // 77: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 78: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 79: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 80: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 81: fermata.v1.Peer
+	(*PeerCard)(nil),                // 82: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 83: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 84: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 85: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 86: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 87: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 88: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 89: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 90: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 91: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 92: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 93: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 94: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 95: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 96: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 97: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 98: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 99: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 100: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 101: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 102: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 103: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 104: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 105: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 106: fermata.v1.FinishRoundReply
+	nil,                             // 107: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 108: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 109: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	57,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	106, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	107, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	18,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	19,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -8527,7 +8640,7 @@ var file_fermata_proto_depIdxs = []int32{
 	3,   // 9: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	2,   // 10: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	60,  // 11: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	107, // 12: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	108, // 12: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 13: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	67,  // 14: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	40,  // 15: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
@@ -8551,7 +8664,7 @@ var file_fermata_proto_depIdxs = []int32{
 	6,   // 33: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
 	59,  // 34: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	7,   // 35: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	108, // 36: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	109, // 36: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
 	61,  // 37: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	2,   // 38: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	62,  // 39: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -8568,123 +8681,124 @@ var file_fermata_proto_depIdxs = []int32{
 	73,  // 50: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
 	73,  // 51: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
 	74,  // 52: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	78,  // 53: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	79,  // 54: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	77,  // 55: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	103, // 56: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	81,  // 57: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	74,  // 58: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	76,  // 59: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	80,  // 60: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	101, // 61: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	69,  // 62: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 63: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 64: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	82,  // 65: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	86,  // 66: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	74,  // 67: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	74,  // 68: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	58,  // 69: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	74,  // 70: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	74,  // 71: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	93,  // 72: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 73: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 74: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	93,  // 75: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	93,  // 76: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	100, // 77: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	101, // 78: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	61,  // 79: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	103, // 80: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	77,  // 81: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	102, // 82: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	86,  // 83: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	93,  // 84: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	9,   // 85: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	10,  // 86: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	12,  // 87: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	13,  // 88: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	14,  // 89: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	15,  // 90: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	17,  // 91: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	21,  // 92: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	24,  // 93: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	24,  // 94: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	25,  // 95: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	27,  // 96: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	29,  // 97: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	30,  // 98: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	31,  // 99: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	33,  // 100: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	34,  // 101: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	36,  // 102: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	37,  // 103: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	38,  // 104: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	41,  // 105: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	43,  // 106: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	47,  // 107: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	49,  // 108: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	50,  // 109: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	51,  // 110: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	53,  // 111: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	71,  // 112: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	75,  // 113: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	83,  // 114: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	82,  // 115: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	87,  // 116: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	89,  // 117: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	91,  // 118: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	51,  // 119: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	53,  // 120: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	94,  // 121: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	96,  // 122: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	98,  // 123: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	104, // 124: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	57,  // 125: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	11,  // 126: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	57,  // 127: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	56,  // 128: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	56,  // 129: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	16,  // 130: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	57,  // 131: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	57,  // 132: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	56,  // 133: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	46,  // 134: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	26,  // 135: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	28,  // 136: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	60,  // 137: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	56,  // 138: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	32,  // 139: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	56,  // 140: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	35,  // 141: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	67,  // 142: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	67,  // 143: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	56,  // 144: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	42,  // 145: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	44,  // 146: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	48,  // 147: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	46,  // 148: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	46,  // 149: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	52,  // 150: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	54,  // 151: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 152: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	67,  // 153: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	84,  // 154: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	85,  // 155: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	88,  // 156: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	90,  // 157: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	92,  // 158: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	52,  // 159: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	54,  // 160: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	95,  // 161: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	97,  // 162: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	99,  // 163: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	105, // 164: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	125, // [125:165] is the sub-list for method output_type
-	85,  // [85:125] is the sub-list for method input_type
-	85,  // [85:85] is the sub-list for extension type_name
-	85,  // [85:85] is the sub-list for extension extendee
-	0,   // [0:85] is the sub-list for field type_name
+	79,  // 53: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	80,  // 54: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	78,  // 55: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	77,  // 56: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	104, // 57: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	82,  // 58: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	74,  // 59: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	76,  // 60: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	81,  // 61: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	102, // 62: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	69,  // 63: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 64: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 65: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	83,  // 66: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	87,  // 67: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	74,  // 68: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	74,  // 69: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	58,  // 70: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	74,  // 71: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	74,  // 72: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	94,  // 73: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 74: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 75: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	94,  // 76: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	94,  // 77: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	101, // 78: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	102, // 79: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	61,  // 80: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	104, // 81: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	78,  // 82: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	103, // 83: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	87,  // 84: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	94,  // 85: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	9,   // 86: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	10,  // 87: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	12,  // 88: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	13,  // 89: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	14,  // 90: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	15,  // 91: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	17,  // 92: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	21,  // 93: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	24,  // 94: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	24,  // 95: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	25,  // 96: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	27,  // 97: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	29,  // 98: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	30,  // 99: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	31,  // 100: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	33,  // 101: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	34,  // 102: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	36,  // 103: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	37,  // 104: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	38,  // 105: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	41,  // 106: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	43,  // 107: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	47,  // 108: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	49,  // 109: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	50,  // 110: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	51,  // 111: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	53,  // 112: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	71,  // 113: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	75,  // 114: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	84,  // 115: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	83,  // 116: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	88,  // 117: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	90,  // 118: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	92,  // 119: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	51,  // 120: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	53,  // 121: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	95,  // 122: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	97,  // 123: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	99,  // 124: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	105, // 125: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	57,  // 126: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	11,  // 127: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	57,  // 128: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	56,  // 129: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	56,  // 130: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	16,  // 131: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	57,  // 132: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	57,  // 133: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	56,  // 134: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	46,  // 135: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	26,  // 136: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	28,  // 137: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	60,  // 138: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	56,  // 139: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	32,  // 140: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	56,  // 141: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	35,  // 142: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	67,  // 143: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	67,  // 144: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	56,  // 145: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	42,  // 146: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	44,  // 147: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	48,  // 148: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	46,  // 149: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	46,  // 150: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	52,  // 151: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	54,  // 152: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 153: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	67,  // 154: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	85,  // 155: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	86,  // 156: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	89,  // 157: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	91,  // 158: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	93,  // 159: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	52,  // 160: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	54,  // 161: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	96,  // 162: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	98,  // 163: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	100, // 164: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	106, // 165: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	126, // [126:166] is the sub-list for method output_type
+	86,  // [86:126] is the sub-list for method input_type
+	86,  // [86:86] is the sub-list for extension type_name
+	86,  // [86:86] is the sub-list for extension extendee
+	0,   // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -8706,7 +8820,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   100,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -4,6 +4,7 @@ package guestagent
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,26 +13,98 @@ import (
 	"math/rand/v2"
 	"net"
 	"time"
+
+	"fermata/protocol/wait"
 )
 
 // maxLine limits the length of an answer, because a guest is not trusted.
 const maxLine = 64 << 10
 
-// SetClock sets the guest's real-time clock to the host's, and returns when the guest has
-// done so. conn is a connection to the agent's port; SetClock closes it.
-func SetClock(ctx context.Context, conn net.Conn) error {
+// pollEvery is the time between two questions whether a command has ended.
+const pollEvery = 10 * time.Millisecond
+
+var (
+	// ErrSilent says that the agent has not answered, and that it was not asked to do anything.
+	ErrSilent = errors.New("the guest agent does not answer (is qemu-guest-agent running in the guest?)")
+	// ErrRefused says that the agent has answered with an error. Its text comes from the guest.
+	ErrRefused = errors.New("the guest agent refused")
+)
+
+// Agent connects to the port of a guest's agent. Each method uses a connection of its own. If its context
+// ends first, the guest may still carry out the request.
+//
+// Concurrency: the port serves one connection at a time; other callers wait.
+type Agent func(context.Context) (net.Conn, error)
+
+// Ping returns when the agent has answered.
+func (a Agent) Ping(ctx context.Context) error {
+	return a.talk(ctx, func(*client) error { return nil })
+}
+
+// SetClock sets the guest's real-time clock to the host's. Its monotonic clock does not jump.
+func (a Agent) SetClock(ctx context.Context) error {
+	return a.talk(ctx, func(c *client) error {
+		return c.call("guest-set-time", map[string]any{"time": time.Now().UnixNano()}, nil)
+	})
+}
+
+// Freeze flushes the guest's file systems, and blocks all writes to them. Until Thaw, the agent refuses
+// everything but Ping.
+func (a Agent) Freeze(ctx context.Context) error {
+	return a.talk(ctx, func(c *client) error { return c.call("guest-fsfreeze-freeze", struct{}{}, nil) })
+}
+
+// Thaw ends a Freeze. It is no error if nothing is frozen.
+func (a Agent) Thaw(ctx context.Context) error {
+	return a.talk(ctx, func(c *client) error { return c.call("guest-fsfreeze-thaw", struct{}{}, nil) })
+}
+
+// Run runs a program in the guest, and returns an error unless it ends with status 0. Its output is discarded.
+//
+// Preconditions: command is not empty.
+func (a Agent) Run(ctx context.Context, command []string) error {
+	return a.talk(ctx, func(c *client) error {
+		var process struct {
+			PID int64 `json:"pid"`
+		}
+		if err := c.call("guest-exec", map[string]any{"path": command[0], "arg": command[1:]}, &process); err != nil {
+			return err
+		}
+		var status struct {
+			Exited           bool
+			ExitCode, Signal int
+		}
+		err := wait.Until(ctx, pollEvery, func() (bool, error) {
+			err := c.call("guest-exec-status", process, &status)
+			return status.Exited, err
+		})
+		switch {
+		case status.Signal != 0:
+			return fmt.Errorf("killed by signal %d", status.Signal)
+		case status.ExitCode != 0:
+			return fmt.Errorf("exit status %d", status.ExitCode)
+		}
+		return err
+	})
+}
+
+// talk connects to the agent, and calls do once it has answered.
+func (a Agent) talk(ctx context.Context, do func(*client) error) error {
+	conn, err := a(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrSilent, err)
+	}
 	defer conn.Close()
 	release := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer release()
 	c := &client{conn: conn, r: bufio.NewReaderSize(conn, maxLine)}
-	err := c.sync()
-	if err == nil {
-		err = c.call("guest-set-time", map[string]any{"time": time.Now().UnixNano()}, nil)
+	if err := c.sync(); err != nil {
+		return fmt.Errorf("%w: %w", ErrSilent, cmp.Or(context.Cause(ctx), err))
 	}
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("the guest agent does not answer (is qemu-guest-agent running in the guest?): %w", context.Cause(ctx))
+	if err := do(c); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
 	}
-	return err
+	return nil
 }
 
 // client speaks the agent's protocol: one line of JSON for each request and each answer.
@@ -101,7 +174,7 @@ func (c *client) answer(into any) error {
 		return fmt.Errorf("parse the guest agent's answer: %w", err)
 	}
 	if reply.Error != nil {
-		return fmt.Errorf("the guest agent refused: %s", reply.Error.Desc)
+		return fmt.Errorf("%w: %s", ErrRefused, reply.Error.Desc)
 	}
 	if into == nil {
 		return nil

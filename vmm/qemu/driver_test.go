@@ -18,6 +18,7 @@ import (
 
 	"fermata/protocol/mustrun"
 	"fermata/vmm"
+	"fermata/vmm/guestagent"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/qmp"
@@ -553,7 +554,7 @@ func TestLaunch_LongPathsAndOddCharacters(t *testing.T) {
 	// The guest has the port, but no agent that answers.
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if err := m.StepClock(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if err := guestagent.Agent(m.DialAgent).SetClock(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("step the clock of a guest without an agent: %v, want context.DeadlineExceeded", err)
 	}
 	must(t, m.Kill(t.Context()))

@@ -33,7 +33,7 @@ var (
 	_ vmm.DiskSnapshotter = (*Machine)(nil)
 	_ vmm.Locator         = (*Machine)(nil)
 	_ vmm.ToolHolder      = (*Machine)(nil)
-	_ vmm.ClockStepper    = (*Machine)(nil)
+	_ vmm.AgentHolder     = (*Machine)(nil)
 )
 
 // cleanupTime limits how long we clean up in QEMU after a failed call or in Detach.

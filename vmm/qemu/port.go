@@ -6,7 +6,6 @@ import (
 	"net"
 
 	"fermata/vmm"
-	"fermata/vmm/guestagent"
 	"fermata/vmm/qmp"
 )
 
@@ -36,23 +35,12 @@ func (m *Machine) DialTool(ctx context.Context) (net.Conn, error) {
 	return m.dialPort(ctx, m.state.Config.toolPath())
 }
 
-// StepClock implements vmm.ClockStepper with the QEMU guest agent.
-func (m *Machine) StepClock(ctx context.Context) error {
-	if err := m.stepClock(ctx); err != nil {
-		return fmt.Errorf("step the clock of guest %s: %w", m.Name(), err)
-	}
-	return nil
-}
-
-func (m *Machine) stepClock(ctx context.Context) error {
+// DialAgent implements vmm.AgentHolder.
+func (m *Machine) DialAgent(ctx context.Context) (net.Conn, error) {
 	if !m.state.Config.GuestAgent {
-		return fmt.Errorf("%w: the machine has no port for the guest agent", vmm.ErrUnsupported)
+		return nil, fmt.Errorf("guest %s: %w: the machine has no port for the guest agent", m.Name(), vmm.ErrUnsupported)
 	}
-	conn, err := m.dialPort(ctx, m.state.Config.agentPath())
-	if err != nil {
-		return err
-	}
-	return guestagent.SetClock(ctx, conn)
+	return m.dialPort(ctx, m.state.Config.agentPath())
 }
 
 // dialPort connects to the host end of a port.

@@ -22,6 +22,7 @@ off_fabric: []
 frames_discarded: 0
 taken_bytes: 0
 damage: 'manifest: digest differs'
+warnings: []
 memory_bytes: 0
 memory_on_disk_bytes: 0
 disk_bytes: 0

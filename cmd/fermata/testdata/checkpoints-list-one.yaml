@@ -23,6 +23,7 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: 'manifest: digest differs'
+    warnings: []
     memory_bytes: 0
     memory_on_disk_bytes: 0
     disk_bytes: 0

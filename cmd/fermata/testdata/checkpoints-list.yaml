@@ -28,6 +28,7 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: ""
+    warnings: []
     memory_bytes: 671088640
     memory_on_disk_bytes: 16777216
     disk_bytes: 134217728
@@ -167,6 +168,7 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: ""
+    warnings: []
     memory_bytes: 0
     memory_on_disk_bytes: 0
     disk_bytes: 0
@@ -196,6 +198,7 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: ""
+    warnings: []
     memory_bytes: 0
     memory_on_disk_bytes: 0
     disk_bytes: 0
@@ -225,6 +228,7 @@ checkpoints:
     frames_discarded: 0
     taken_bytes: 0
     damage: 'manifest: digest differs'
+    warnings: []
     memory_bytes: 0
     memory_on_disk_bytes: 0
     disk_bytes: 0

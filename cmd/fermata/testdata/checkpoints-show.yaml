@@ -27,6 +27,7 @@ off_fabric:
 frames_discarded: 0
 taken_bytes: 0
 damage: ""
+warnings: []
 memory_bytes: 671088640
 memory_on_disk_bytes: 16777216
 disk_bytes: 134217728

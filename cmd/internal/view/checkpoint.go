@@ -44,6 +44,7 @@ type Checkpoint struct {
 	FramesDiscarded  uint64   `json:"frames_discarded"` // frames in flight that --discard-channels omitted
 	TakenBytes       uint64   `json:"taken_bytes"`      // memory that was read from guests captured live
 	Damage           string   `json:"damage"`           // why no cluster can be restarted from it; other fields may then be empty
+	Warnings         []string `json:"warnings"`         // problems that did not abort it
 
 	// Sums of the guests' fields.
 	MemoryBytes       uint64 `json:"memory_bytes"`
@@ -93,6 +94,8 @@ type GuestPart struct {
 	MemoryBytes        uint64 `json:"memory_bytes"`          // raw_bytes without disk_bytes
 	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`  // memory that was read and equals blocks of disks or base images
 
+	HookProblem string `json:"hook_problem,omitempty"` // a failure of its hooks that did not abort the checkpoint
+
 	Disks []GuestDisk `json:"disks"`
 }
 
@@ -134,7 +137,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		UniqueBytes: m.GetUniqueBytes(), NewBytes: m.GetNewBytes(), StoredBytes: m.GetStoredBytes(),
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
 		Networks: append([]string{}, m.GetNetworks()...), Unrecorded: append([]string{}, m.GetUnrecorded()...), OffFabric: append([]string{}, m.GetOffFabric()...),
-		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(),
+		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(), Warnings: list(m.GetWarnings()),
 		Guests: collect(m.GetGuests(), ofGuestReport, func(g GuestPart) string { return g.Name }),
 	}
 	for _, g := range c.Guests {
@@ -155,8 +158,8 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		ChannelsMS: millis(m.GetChannelsUs()), ResumeMS: millis(m.GetResumeUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		FramesRecorded: m.GetFramesRecorded(), UndrainedNICs: m.GetUndrainedNics(), DroppedOnBridges: m.GetBypassDropped(),
-		ExcludedBytes: m.GetExcludedBytes(),
-		Mode:          m.GetMode(), ModeReason: m.GetModeReason(),
+		ExcludedBytes: m.GetExcludedBytes(), HookProblem: m.GetHookProblem(),
+		Mode: m.GetMode(), ModeReason: m.GetModeReason(),
 		Phases: Phases{
 			Gate: m.GetGateUs(), Drain: m.GetDrainUs(), Stop: m.GetStopUs(), Devices: m.GetDevicesUs(), Rearm: m.GetProtectUs(),
 			Memory: m.GetMemoryUs(), Disks: m.GetDisksUs(), Channels: m.GetChannelsUs(), Continue: m.GetResumeUs(),
@@ -245,6 +248,9 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		if g.DisksFullReason != "" {
 			f.Add("guest "+g.Name, "disks were read whole ("+g.DisksFullReason+")")
 		}
+	}
+	for _, warning := range c.Warnings {
+		f.Add("warning", warning)
 	}
 	if err := f.Write(w); err != nil {
 		return err

@@ -1,0 +1,243 @@
+// Package hooks quiesces a guest around a cut: it runs the guest's own commands and freezes its file
+// systems, through QEMU's guest agent.
+//
+// A guest that stays quiesced is as bad as one that stays paused. So the journal records that a guest may be
+// quiesced before anything is done to it, and until all of that has been undone.
+package hooks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+	"fermata/vmm/guestagent"
+)
+
+const (
+	// maxQuiesced bounds how long a guest waits for its cut, for example after the coordinator has died.
+	maxQuiesced = time.Minute
+	// retryPause is the time between two attempts to reach a guest that is still quiesced.
+	retryPause = time.Second
+	// maxProblem bounds the text of a failure, in bytes. A part of it comes from the guest.
+	maxProblem = 300
+)
+
+// Config holds what Hooks need.
+type Config struct {
+	Spec    *api.GuestHooks // nil: the guest has no hooks, and all methods do nothing
+	Agent   guestagent.Agent
+	Journal func(quiesced bool) error // records durably whether the guest may be quiesced
+	Log     hclog.Logger
+}
+
+// Hooks are the hooks of one guest.
+//
+// Concurrency: safe for use by several goroutines, but only one may call Before.
+type Hooks struct {
+	cfg     Config          // immutable
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	undoing sync.WaitGroup
+
+	mu   sync.Mutex
+	span *span // the latest; nil if there has been none; guarded by mu
+}
+
+// span is one period in which the guest may be quiesced. Hooks.mu guards its fields.
+type span struct {
+	state       state
+	problem     error         // of the latest attempt to undo it
+	tried, over chan struct{} // closed after the first such attempt, and after the last
+}
+
+type state int
+
+const (
+	quiesced state = iota // nothing has been undone
+	released              // After has been called
+	expired               // maxQuiesced has passed before that
+)
+
+// New returns the hooks of a guest. mayBeQuiesced is what the journal says.
+func New(cfg Config, mayBeQuiesced bool) *Hooks {
+	h := &Hooks{cfg: cfg}
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	if mayBeQuiesced {
+		h.begin()
+	}
+	return h
+}
+
+func (h *Hooks) begin() *span {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.span = &span{tried: make(chan struct{}), over: make(chan struct{})}
+	return h.span
+}
+
+// latest returns the latest span and a copy of it. The pointer is nil if there has been none.
+func (h *Hooks) latest() (*span, span) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.span == nil {
+		return nil, span{}
+	}
+	return h.span, *h.span
+}
+
+func (h *Hooks) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	d := time.Duration(h.cfg.Spec.GetTimeoutMs()) * time.Millisecond
+	return context.WithTimeoutCause(ctx, d, fmt.Errorf("not done within %s", d))
+}
+
+// Before quiesces the guest. The caller must call After, also after an error.
+func (h *Hooks) Before(ctx context.Context) error {
+	spec := h.cfg.Spec
+	if spec == nil {
+		return nil
+	}
+	ctx, cancel := h.limit(ctx)
+	defer cancel()
+	if s, _ := h.latest(); s != nil {
+		h.After()
+		select {
+		case <-s.over:
+		case <-ctx.Done():
+			return failure("end the previous hooks", context.Cause(ctx))
+		}
+	}
+	if err := h.cfg.Agent.Ping(ctx); err != nil {
+		return failure("run hooks", err)
+	}
+	if err := h.cfg.Journal(true); err != nil {
+		return err
+	}
+	s := h.begin()
+	time.AfterFunc(maxQuiesced, func() { h.end(s, expired) })
+	if len(spec.Before) > 0 {
+		if err := h.cfg.Agent.Run(ctx, spec.Before); err != nil {
+			return failure("hook before", err)
+		}
+	}
+	if spec.Freeze {
+		return failure("freeze file systems", h.cfg.Agent.Freeze(ctx))
+	}
+	return nil
+}
+
+// After begins to undo what Before has done, in this agent or in the one that took the guest's checkpoint. It
+// does not block, and is idempotent.
+func (h *Hooks) After() {
+	if s, _ := h.latest(); s != nil {
+		h.end(s, released)
+	}
+}
+
+func (h *Hooks) end(s *span, how state) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s.state == quiesced && h.ctx.Err() == nil {
+		s.state = how
+		h.undoing.Go(func() { h.undo(s) })
+	}
+}
+
+// undo makes attempts until the guest has answered, or until Close.
+func (h *Hooks) undo(s *span) {
+	defer close(s.over)
+	tried := sync.OnceFunc(func() { close(s.tried) })
+	defer tried()
+	_ = wait.Until(h.ctx, retryPause, func() (bool, error) { // after Close, the next agent continues
+		again, problem := h.attempt()
+		if h.ctx.Err() != nil {
+			return false, nil
+		}
+		if !again {
+			problem = errors.Join(problem, h.cfg.Journal(false))
+		}
+		h.mu.Lock()
+		known := s.problem != nil
+		s.problem = problem
+		h.mu.Unlock()
+		if problem != nil && !known {
+			h.cfg.Log.Error("the guest may still be quiesced", "error", problem, "retry", again)
+		}
+		tried()
+		return !again, nil
+	})
+}
+
+// attempt thaws the guest and runs its command. A command that may have begun is not run again.
+func (h *Hooks) attempt() (again bool, problem error) {
+	ctx, cancel := h.limit(h.ctx)
+	defer cancel()
+	err := h.Thaw(ctx)
+	if problem = failure("thaw file systems", err); err != nil && !errors.Is(err, guestagent.ErrRefused) {
+		return true, problem
+	}
+	if after := h.cfg.Spec.GetAfter(); len(after) > 0 {
+		err = h.cfg.Agent.Run(ctx, after)
+		return errors.Is(err, guestagent.ErrSilent), errors.Join(problem, failure("hook after", err))
+	}
+	return false, problem
+}
+
+// Thaw only thaws the guest's file systems. Its agent accepts no other request before that.
+func (h *Hooks) Thaw(ctx context.Context) error {
+	if !h.cfg.Spec.GetFreeze() {
+		return nil
+	}
+	return h.cfg.Agent.Thaw(ctx)
+}
+
+// Expired returns an error if the guest has waited so long for After that it is no longer quiesced.
+func (h *Hooks) Expired() error {
+	if _, s := h.latest(); s.state == expired {
+		return fault.New(fault.Deadline, "the cut did not follow the hooks within %s", maxQuiesced)
+	}
+	return nil
+}
+
+// Await calls After, and waits for the first attempt. It returns the same as Problem.
+func (h *Hooks) Await(ctx context.Context) error {
+	h.After()
+	if s, _ := h.latest(); s != nil {
+		select {
+		case <-s.tried:
+		case <-h.ctx.Done():
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return h.Problem()
+}
+
+// Problem returns why the latest attempt to undo the hooks has failed, or nil.
+func (h *Hooks) Problem() error {
+	_, s := h.latest()
+	return s.problem
+}
+
+// Close ends all attempts. The journal says whether the next agent has to continue them.
+func (h *Hooks) Close() {
+	h.mu.Lock()
+	h.cancel()
+	h.mu.Unlock()
+	h.undoing.Wait()
+}
+
+// failure returns an error that is safe to show, or nil if err is nil.
+func failure(step string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fault.New(fault.Aborted, "%s: %s", step, text.Clip(text.Shown(text.OneLine(err)), maxProblem))
+}
