@@ -3,6 +3,7 @@ package inventory
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/coordinator/history"
@@ -121,15 +122,20 @@ func (r *Registry) AwaitVerdicts(ctx context.Context, c store.Cluster) error {
 	})
 }
 
+// NoteCreated records that a node may have created guests until now.
+func (r *Registry) NoteCreated(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.created[name] = time.Now()
+}
+
 // LeaseBegun returns the latest time at which a lease of a node can have begun. Leases of earlier leaders
-// began before this term.
+// began before this term. A registration that is still on its way does not name guests that were created
+// after it was sent, so their lease cannot be withheld.
 func (r *Registry) LeaseBegun(name string) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if heard, ok := r.heard[name]; ok {
-		return heard
-	}
-	return r.begun
+	return slices.MaxFunc([]time.Time{r.begun, r.heard[name], r.created[name]}, time.Time.Compare)
 }
 
 // Forget removes a lost node until it registers again.

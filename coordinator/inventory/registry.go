@@ -4,9 +4,8 @@ package inventory
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -43,6 +42,7 @@ type Registry struct {
 	mu           sync.Mutex
 	incarnations map[string]string    // incarnation of each node's agent; guarded by mu
 	heard        map[string]time.Time // when each node last registered; guarded by mu
+	created      map[string]time.Time // see NoteCreated; guarded by mu
 	lost         map[string]time.Time // when each lost node was last seen; guarded by mu
 	judged       bool                 // Watch has looked for lost nodes at least once; guarded by mu
 	troubles     map[string][]trouble // of each node, as it last reported them; guarded by mu
@@ -54,7 +54,7 @@ func New(cfg Config) *Registry {
 	return &Registry{
 		cfg: cfg, begun: time.Now(),
 		incarnations: map[string]string{}, heard: map[string]time.Time{}, lost: map[string]time.Time{},
-		troubles: map[string][]trouble{}, changed: func(string) {},
+		created: map[string]time.Time{}, troubles: map[string][]trouble{}, changed: func(string) {},
 	}
 }
 
@@ -75,19 +75,16 @@ func (r *Registry) tell(cluster string) {
 
 // Lookup returns a node as it registered.
 func Lookup(ctx context.Context, s store.Store, name string) (*api.NodeInfo, error) {
-	infos, err := s.Nodes(ctx)
-	if err != nil {
-		return nil, err
+	info, err := s.Node(ctx, name)
+	if !errors.Is(err, store.ErrNotFound) {
+		return info, err
 	}
-	i, found := slices.BinarySearchFunc(infos, name, func(n *api.NodeInfo, name string) int { return strings.Compare(n.GetName(), name) })
-	if !found {
-		names := make([]string, len(infos))
-		for i, n := range infos {
-			names[i] = n.GetName()
-		}
-		return nil, fault.WithHint(fault.New(fault.NotFound, "node %s has never registered", name), text.DidYouMean(name, names))
+	infos, _ := s.Nodes(ctx) // only for the hint
+	names := make([]string, len(infos))
+	for i, n := range infos {
+		names[i] = n.GetName()
 	}
-	return infos[i], nil
+	return nil, fault.WithHint(fault.New(fault.NotFound, "node %s has never registered", name), text.DidYouMean(name, names))
 }
 
 // Register stores a node's description of itself under a lease.

@@ -24,7 +24,7 @@ func (r *Registry) checkTwin(ctx context.Context, info *api.NodeInfo) error {
 	if same || incarnation == "" {
 		return nil
 	}
-	first, err := Lookup(ctx, r.cfg.Store, name)
+	first, err := r.cfg.Store.Node(ctx, name)
 	switch {
 	case fault.ClassOf(err) == fault.NotFound:
 		return nil

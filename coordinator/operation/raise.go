@@ -202,6 +202,9 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 		return brought{}, err
 	}
 	up, err := r.bringUp(ctx, r.incarnation, tg.Parts, r.stepClock, r.p)
+	for _, part := range tg.Parts {
+		r.Nodes.NoteCreated(part.Node.Name)
+	}
 	if isUncertain(err) && r.Term.Context().Err() == nil {
 		// All nodes may have succeeded, with only an answer lost.
 		if now, askErr := r.standing(r.Term.Context(), r.cluster, epoch, 0); askErr == nil && now == allRun {
@@ -262,19 +265,11 @@ func (r *raising) replace(c *store.Cluster, tg target) (err error) {
 	if err != nil {
 		return err
 	}
-	now := r.Clock.Now()
-	if r.automatic && r.op == "" {
-		c.Recovery.Attempts, c.Recovery.Tried = c.Recovery.Attempts+1, now
-	}
-	if c.ShouldRun() { // records of earlier versions say so only by their state
-		c.Desired = api.ClusterState_CLUSTER_STATE_RUNNING
-	}
 	r.incarnation.Fencing = s.Policies.Fencing()
-	c.EndIncarnation(now)
-	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STARTING, ""
-	c.Assignments, c.Fencing, c.Replaced = tg.Where, r.incarnation.Fencing, max(c.Fencing, c.Replaced)
-	c.Since, c.Lineage = r.incarnation.Epoch, c.NextLineage(tg.checkpoint)
-	c.Incarnation++
+	c.Replace(store.Successor{
+		Epoch: r.incarnation.Epoch, Checkpoint: tg.checkpoint, Assignments: tg.Where, Fencing: r.incarnation.Fencing,
+		Attempt: r.automatic && r.op == "",
+	}, r.Clock.Now())
 	return nil
 }
 
@@ -419,19 +414,14 @@ func (r *raising) letGo() {
 	r.Archive.LetGo(context.WithoutCancel(r.Term.Context()), r.cluster, r.incarnation.Epoch)
 }
 
-// succeed records that the guests are running. The reason for which their checkpoints failed before
-// may be gone.
+// succeed records that the guests are running.
 func (r *raising) succeed() error {
 	r.holds().Release(r.cluster, r.incarnation.Epoch)
 	if err := failpoint.Inject(r.Term.Context(), failpoint.CoordinatorBeforeEnd); err != nil {
 		return err
 	}
 	return r.Term.End(r.cluster, r.op, func(c *store.Cluster) error {
-		c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, r.Clock.Now()
-		c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
-		if !r.automatic {
-			c.Recovery = store.Recovery{}
-		}
+		c.Raised(r.automatic, r.Clock.Now())
 		return settle(api.ClusterState_CLUSTER_STATE_RUNNING, "")(c)
 	})
 }

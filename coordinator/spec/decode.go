@@ -13,16 +13,23 @@ import (
 // On error, the class is invalid, and errors.As finds a *Problems that lists everything
 // that is wrong.
 func Decode(name string, data []byte) (*Spec, error) {
+	s, err := decode(name, data)
+	if err != nil {
+		return nil, err
+	}
+	// A valid file must also have a canonical form that can be sent and stored.
+	if _, err := s.Encode(); err != nil {
+		problems := &Problems{File: name}
+		problems.add(1, "", "%v", err)
+		return nil, fault.Wrap(fault.Invalid, problems, "")
+	}
+	return s, nil
+}
+
+func decode(name string, data []byte) (s *Spec, err error) {
 	problems := &Problems{File: name}
-	var s *Spec
 	if root := parse(data, problems); root.present() {
 		s = decodeSpec(root)
-	}
-	if len(problems.List) == 0 {
-		// A valid file must also have a canonical form that can be sent and stored.
-		if _, err := s.Encode(); err != nil {
-			problems.add(1, "", "%v", err)
-		}
 	}
 	if len(problems.List) > 0 {
 		problems.sort()
@@ -43,7 +50,7 @@ func Notices(file string, data []byte) []string {
 // Stored decodes the specification that the coordinator has stored for a cluster. On error
 // (corrupt) the record is damaged.
 func Stored(cluster string, canonical []byte) (*Spec, error) {
-	s, err := Decode(cluster, canonical)
+	s, err := decode(cluster, canonical)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "stored specification of cluster %s", cluster)
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"fermata/protocol/api"
+	"fermata/protocol/fencing"
 )
 
 // Lineage says where the state of a cluster's present incarnation comes from.
@@ -90,4 +91,38 @@ func (c Cluster) Uptime(now time.Time) time.Duration {
 // EndIncarnation records that the present incarnation runs no longer.
 func (c *Cluster) EndIncarnation(now time.Time) {
 	c.Reliability.Uptime, c.Lineage.Begun = c.Uptime(now), time.Time{}
+}
+
+// Successor describes an incarnation that is about to begin.
+type Successor struct {
+	Epoch       uint64
+	Checkpoint  uint64 // from which it is restarted; 0: its guests boot afresh
+	Assignments map[string]string
+	Fencing     fencing.Policy
+	Attempt     bool // it counts as an automatic restart
+}
+
+// Replace records that another incarnation is being started.
+func (c *Cluster) Replace(next Successor, now time.Time) {
+	if next.Attempt {
+		c.Recovery.Attempts, c.Recovery.Tried = c.Recovery.Attempts+1, now
+	}
+	if c.ShouldRun() { // records of earlier versions say so only by their state
+		c.Desired = api.ClusterState_CLUSTER_STATE_RUNNING
+	}
+	c.EndIncarnation(now)
+	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STARTING, ""
+	c.Assignments, c.Fencing, c.Replaced = next.Assignments, next.Fencing, max(c.Fencing, c.Replaced)
+	c.Since, c.Lineage = next.Epoch, c.NextLineage(next.Checkpoint)
+	c.Incarnation++
+}
+
+// Raised records that the guests of the new incarnation run. The reason for which checkpoints have failed
+// before may be gone. The caller changes State.
+func (c *Cluster) Raised(automatic bool, now time.Time) {
+	c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, now
+	c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
+	if !automatic {
+		c.Recovery = Recovery{}
+	}
 }

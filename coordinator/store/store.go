@@ -111,6 +111,9 @@ type Store interface {
 	// could read.
 	Clusters(ctx context.Context) ([]Cluster, error)
 	Cluster(ctx context.Context, name string) (Cluster, error)
+	// Outline is Cluster without Spec, Epoch and Assignments. It is cheap enough for every heartbeat of a
+	// cluster's nodes.
+	Outline(ctx context.Context, name string) (Cluster, error)
 	// CreateCluster adds c. It ignores c.Epoch, because the name may have an epoch already.
 	CreateCluster(ctx context.Context, f Fence, c Cluster) error
 	UpdateCluster(ctx context.Context, f Fence, name string, change func(*Cluster) error) error
@@ -152,6 +155,8 @@ type Store interface {
 	PutNode(ctx context.Context, f Fence, info *api.NodeInfo, ttl time.Duration) error
 	// Nodes returns every node that has ever registered, sorted by name.
 	Nodes(ctx context.Context) ([]*api.NodeInfo, error)
+	// Node returns one of them.
+	Node(ctx context.Context, name string) (*api.NodeInfo, error)
 	// CordonNode sets Cordon of a node that has registered. An empty reason removes the cordon.
 	CordonNode(ctx context.Context, f Fence, name, reason string) error
 	// ForgetNode removes a node, and its cordon, until it registers again.

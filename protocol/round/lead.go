@@ -302,7 +302,15 @@ func (l *Lead) persist() {
 
 func (l *Lead) event(e Event) { l.out.Events = append(l.out.Events, e) }
 
-func (l *Lead) allDone() bool { return l.missing() == "" }
+// allDone is called for each answer. In the random order of a map, it soon finds a member that is not done.
+func (l *Lead) allDone() bool {
+	for _, m := range l.members {
+		if !m.done {
+			return false
+		}
+	}
+	return true
+}
 
 // missing returns the names of the members that have not answered.
 func (l *Lead) missing() string {

@@ -57,13 +57,17 @@ func (m *Member) MarkerFrom(e Epoch, node NodeID) {
 // has arrived. In a barrier cut, the guests run only now: the markers prove that every guest
 // of the cluster has stopped (invariant I9). In a coloured cut, they run already.
 func (m *Member) closeIfComplete() {
-	if m.phase != MemberClosing || !m.saved || m.unmarked() != "" {
+	if m.phase != MemberClosing || !m.saved || !m.allMarked() {
 		return
 	}
 	m.phase = MemberClosed
 	m.act(RecordChannels)
 	m.act(ResumeGuests)
 }
+
+// allMarked reports whether every other member has sent its marker. It is called for each marker, so it
+// counts them before it looks at each member.
+func (m *Member) allMarked() bool { return len(m.markers) >= len(m.members)-1 && m.unmarked() == "" }
 
 // unmarked returns the end of an error message that names the members whose marker is missing.
 func (m *Member) unmarked() string {

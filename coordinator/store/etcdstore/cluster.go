@@ -62,6 +62,23 @@ func (s *Store) Cluster(ctx context.Context, name string) (store.Cluster, error)
 	return s.clusterIn(found, name)
 }
 
+// Outline implements store.Store.
+func (s *Store) Outline(ctx context.Context, name string) (store.Cluster, error) {
+	resp, err := s.transact(ctx, nil, clientv3.OpGet(s.keys.cluster(name)))
+	if err != nil {
+		return store.Cluster{}, s.readError(err, "read cluster "+name)
+	}
+	kvs := resp.Responses[0].GetResponseRange().GetKvs()
+	if len(kvs) == 0 {
+		return store.Cluster{}, store.NotFound("cluster", name)
+	}
+	return s.outlines.decode(kvs[0], func(kv *mvccpb.KeyValue) (store.Cluster, error) {
+		c, err := decodeCluster(name, kv, nil, nil)
+		c.Assignments = nil
+		return c, err
+	})
+}
+
 // clusterIn returns a cluster from records that have been read.
 func (s *Store) clusterIn(found records, name string) (store.Cluster, error) {
 	kv := found[s.keys.cluster(name)]

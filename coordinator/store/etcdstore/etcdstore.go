@@ -35,6 +35,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"fermata/coordinator/store"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
@@ -87,7 +88,9 @@ type Store struct {
 	now     func() time.Time // immutable
 	log     hclog.Logger     // immutable
 
-	history history // of etcd's revisions
+	history  history // of etcd's revisions
+	outlines memo[store.Cluster]
+	nodes    memo[*api.NodeInfo]
 
 	mu    sync.Mutex
 	heard map[string]heard // by node; guarded by mu

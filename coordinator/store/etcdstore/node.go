@@ -64,7 +64,7 @@ func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 			return nil, s.readError(err, what)
 		}
 		var ops []clientv3.Op
-		if !recorded(found[nodeKey], info) {
+		if !s.recorded(found[nodeKey], info) {
 			ops = append(ops, clientv3.OpPut(nodeKey, value))
 		}
 		if alive := found[aliveKey]; alive == nil || clientv3.LeaseID(alive.Lease) != lease {
@@ -76,11 +76,11 @@ func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 
 // recorded reports whether the record kv matches info, except for counters and small
 // differences in the last-seen time.
-func recorded(kv *mvccpb.KeyValue, info *api.NodeInfo) bool {
+func (s *Store) recorded(kv *mvccpb.KeyValue, info *api.NodeInfo) bool {
 	if kv == nil {
 		return false
 	}
-	was, err := decodeNode(kv)
+	was, err := s.nodes.decode(kv, decodeNode)
 	if err != nil {
 		return false // writing it again repairs it
 	}
@@ -144,24 +144,39 @@ func (s *Store) hear(info *api.NodeInfo) {
 	s.heard[info.GetName()] = h
 }
 
-// newest returns the latest description of a node: its record, or what it has reported
-// since.
+// newest returns a copy of the latest description of a node: its record, or what it has
+// reported since.
 func (s *Store) newest(record *api.NodeInfo) *api.NodeInfo {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := s.heard[record.GetName()].info
 	if h == nil || h.GetIncarnation() != record.GetIncarnation() || h.GetLastSeenUnixNs() <= record.GetLastSeenUnixNs() {
-		return record
+		h = record
 	}
 	return proto.CloneOf(h)
 }
 
 // Nodes implements store.Store.
 func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
-	resp, err := s.transact(ctx, nil,
-		clientv3.OpGet(s.keys.nodes(), clientv3.WithPrefix()),
-		clientv3.OpGet(s.keys.living(), clientv3.WithPrefix(), clientv3.WithKeysOnly()),
-		clientv3.OpGet(s.keys.cordons(), clientv3.WithPrefix()))
+	return s.readNodes(ctx, "", clientv3.WithPrefix())
+}
+
+// Node implements store.Store.
+func (s *Store) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
+	found, err := s.readNodes(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, store.NotFound("node", name)
+	}
+	return found[0], nil
+}
+
+// readNodes returns the node with a name, or those that the options select.
+func (s *Store) readNodes(ctx context.Context, name string, options ...clientv3.OpOption) ([]*api.NodeInfo, error) {
+	resp, err := s.transact(ctx, nil, clientv3.OpGet(s.keys.node(name), options...),
+		clientv3.OpGet(s.keys.alive(name), options...), clientv3.OpGet(s.keys.cordon(name), options...))
 	if err != nil {
 		return nil, s.readError(err, "list nodes")
 	}
@@ -169,7 +184,7 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 	cordons := byName(s.keys.cordons(), resp.Responses[2].GetResponseRange().GetKvs())
 	var all []*api.NodeInfo
 	for _, kv := range resp.Responses[0].GetResponseRange().GetKvs() {
-		record, err := decodeNode(kv)
+		record, err := s.nodes.decode(kv, decodeNode)
 		if err != nil {
 			return nil, err
 		}

@@ -140,6 +140,13 @@ func (s *Store) Cluster(ctx context.Context, name string) (store.Cluster, error)
 	return s.cluster(name)
 }
 
+// Outline implements store.Store.
+func (s *Store) Outline(ctx context.Context, name string) (store.Cluster, error) {
+	c, err := s.Cluster(ctx, name)
+	c.Spec, c.Epoch, c.Assignments = nil, 0, nil
+	return c, err
+}
+
 // CreateCluster implements store.Store.
 func (s *Store) CreateCluster(ctx context.Context, f store.Fence, c store.Cluster) error {
 	return s.write(ctx, f, func() error {
@@ -335,6 +342,18 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 		all = append(all, info)
 	}
 	return all, ctx.Err()
+}
+
+// Node implements store.Store.
+func (s *Store) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
+	all, err := s.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(all, func(n *api.NodeInfo) bool { return n.GetName() == name }); i >= 0 {
+		return all[i], nil
+	}
+	return nil, store.NotFound("node", name)
 }
 
 // ForgetNode implements store.Store.

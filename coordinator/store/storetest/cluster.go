@@ -36,6 +36,12 @@ func wantCluster(t *testing.T, s store.Store, want store.Cluster) {
 	if diff := cmp.Diff(want, got, cmp.Comparer(bytes.Equal)); diff != "" { // comparing a megabyte byte by byte takes seconds
 		t.Errorf("cluster %s (-want +got):\n%s", want.Name, diff)
 	}
+	got, err = s.Outline(t.Context(), want.Name)
+	noError(t, err)
+	want.Spec, want.Epoch, want.Assignments = nil, 0, nil
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("outline of cluster %s (-want +got):\n%s", want.Name, diff)
+	}
 }
 
 func clusterLife(t *testing.T, e Environment) {

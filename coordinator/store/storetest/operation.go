@@ -173,6 +173,13 @@ func nodes(t *testing.T, e Environment) {
 		if diff := cmp.Diff(want, got, protocmp.Transform(), protocmp.IgnoreFields(&api.NodeInfo{}, "last_seen_unix_ns")); diff != "" {
 			t.Errorf("nodes (-want +got):\n%s", diff)
 		}
+		for _, listed := range got {
+			if alone, err := e.Store.Node(ctx, listed.GetName()); !proto.Equal(alone, listed) {
+				t.Errorf("node %v (%v), but the list has %v", alone, err, listed)
+			}
+		}
+		_, err = e.Store.Node(ctx, "n")
+		wantError(t, err, store.ErrNotFound, fault.NotFound)
 	}
 	wantNodes()
 	n1 := &api.NodeInfo{Name: "n1", Address: "10.0.0.1:7000", MemoryBytes: 1 << 40, Guests: []*api.GuestStatus{{Name: "g1", State: api.GuestState_GUEST_STATE_RUNNING}}}

@@ -47,7 +47,7 @@ var mutants = []mutant{
 		{"lead.go", "func (l *Lead) Fenced() {", "$old if $broken { return }"},
 	}},
 	{"resume before all markers", "I9|I11", []edit{
-		{"member_event.go", `m.unmarked() != ""`, "$old && !$broken"},
+		{"member_event.go", "!m.allMarked()", "$old && !$broken"},
 	}},
 	{"resume before the state is saved", "I10", []edit{
 		{"member_event.go", "!m.saved", "$old && !$broken"},
