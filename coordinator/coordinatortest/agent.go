@@ -4,10 +4,11 @@
 // contract suite in apitest. It records when its caller breaks a promise of the protocol, and
 // can make any call fail on request.
 //
-// Only tests import it.
+// Only tests and experiments import it.
 package coordinatortest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/stats"
 	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/repository"
@@ -39,6 +41,11 @@ type Config struct {
 	Socket       string   // path of the unix socket to serve on; empty: a loopback port
 
 	Identity *identity.Identity // nil: plain text
+
+	// These are for experiments with very many agents in one process.
+	Shared     *repository.Repository // replaces Repository; nobody but these agents may add packs to it
+	RetryPause time.Duration          // after a registration has failed. Default 20ms
+	Stats      stats.Handler          // sees the calls that the agent serves; may be nil
 }
 
 // Agent is a fake node agent.
@@ -100,9 +107,13 @@ type guest struct {
 
 // New opens the repository and returns an agent. Run starts it.
 func New(ctx context.Context, cfg Config) (*Agent, error) {
-	repo, err := repository.Open(ctx, cfg.Repository)
-	if err != nil {
-		return nil, err
+	cfg.RetryPause = cmp.Or(cfg.RetryPause, 20*time.Millisecond)
+	repo := cfg.Shared
+	if repo == nil {
+		var err error
+		if repo, err = repository.Open(ctx, cfg.Repository); err != nil {
+			return nil, err
+		}
 	}
 	return &Agent{
 		cfg: cfg, repo: repo, incarnation: 1,
@@ -131,6 +142,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.cfg.Identity != nil {
 		opts = append(opts, a.cfg.Identity.ServerOptions(identity.ServiceRules())...)
 	}
+	if a.cfg.Stats != nil {
+		opts = append(opts, grpc.StatsHandler(a.cfg.Stats))
+	}
 	server := grpc.NewServer(opts...)
 	api.RegisterNodeServer(server, a)
 	served := make(chan error, 1)
@@ -141,9 +155,6 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, <-served)
 }
 
-// retryPause is how long the agent waits after a registration has failed.
-const retryPause = 20 * time.Millisecond
-
 // register registers the node with one coordinator, or the next after a failure, until ctx
 // ends.
 func (a *Agent) register(ctx context.Context) error {
@@ -153,7 +164,7 @@ func (a *Agent) register(ctx context.Context) error {
 	}
 	// Tests start agents before their coordinator, and by default gRPC dials again only after a second.
 	redial := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 20 * time.Second}
-	redial.Backoff.BaseDelay = retryPause
+	redial.Backoff.BaseDelay = a.cfg.RetryPause
 	var conns []*grpc.ClientConn
 	for _, address := range a.cfg.Coordinators {
 		target := address
@@ -168,7 +179,7 @@ func (a *Agent) register(ctx context.Context) error {
 		conns = append(conns, conn)
 	}
 	for next := 0; ctx.Err() == nil && len(conns) > 0; {
-		wait := retryPause
+		wait := a.cfg.RetryPause
 		reply, err := api.NewRegistryClient(conns[next]).Register(ctx, &api.RegisterRequest{Node: a.info(), NewestFences: a.newestFences()})
 		if err == nil {
 			wait = time.Duration(reply.GetLeaseTtlMs()) * time.Millisecond / 3

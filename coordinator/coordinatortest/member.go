@@ -131,8 +131,10 @@ func (m *member) save() {
 // persist writes the saved guests to the repository and returns the node's image, encoded.
 func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 	repo := m.agent.repo.Within(ctx, 0)
-	if err := repo.Refresh(ctx); err != nil {
-		return nil, err
+	if m.agent.cfg.Shared == nil {
+		if err := repo.Refresh(ctx); err != nil {
+			return nil, err
+		}
 	}
 	image := &api.NodeImage{Node: m.agent.cfg.Name, QemuVersion: "7.2.22"}
 	w, err := repo.NewWriter(repository.WriterConfig{Cluster: id.Cluster, Epoch: uint64(id.Epoch), Node: image.Node})

@@ -1,0 +1,124 @@
+// Command scale measures a coordinator with up to a thousand nodes. The coordinator, its etcd, gRPC and TLS
+// are real. The agents run in this process, and their guests are only a few pages of memory.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"fermata/experiments/labrun"
+	"fermata/experiments/result"
+)
+
+const name = "scale" // also of the cluster
+
+func main() { os.Exit(result.Main(name, run)) }
+
+type options struct {
+	nodes       []int
+	n, restarts int
+	quick, json bool
+	scratch     string
+}
+
+func parseOptions(args []string, complaints io.Writer) (o options, err error) {
+	fs := flag.NewFlagSet(name, flag.ContinueOnError)
+	fs.SetOutput(complaints)
+	fs.BoolVar(&o.quick, "quick", false, "use ten nodes: shows that the experiment works, but measures little")
+	nodes := fs.String("nodes", "100,300,1000", "`list` of the numbers of nodes, each with one guest")
+	fs.IntVar(&o.n, "n", 10, "number of checkpoints for each number of nodes")
+	fs.IntVar(&o.restarts, "restarts", 3, "number of restarts of the coordinator")
+	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
+	o.json, err = result.ParseFlags(fs, args, func() error {
+		if o.quick {
+			*nodes, o.n, o.restarts = "10", 2, 1
+		}
+		for word := range strings.SplitSeq(*nodes, ",") {
+			n, err := strconv.Atoi(word)
+			if err != nil || n < 1 {
+				return fmt.Errorf("-nodes: %q is not a positive number", word)
+			}
+			o.nodes = append(o.nodes, n)
+		}
+		if o.n < 1 || o.restarts < 1 {
+			return errors.New("-n and -restarts must be at least 1")
+		}
+		return nil
+	})
+	return o, err
+}
+
+type row struct {
+	Nodes  int     `json:"nodes"`
+	StartS float64 `json:"start_s"` // of the cluster
+
+	// Of checkpoints that store nothing new, from the command on:
+	LastCutMS result.Sample `json:"last_cut_ms"`
+	CommitMS  result.Sample `json:"commit_ms"` // until the answer
+	// For each node and checkpoint. The coordinator's processor time includes etcd and heartbeats.
+	Messages float64 `json:"messages"`
+	Bytes    float64 `json:"bytes"`
+	CPUMS    float64 `json:"cpu_ms"`
+
+	IdleCPUPercent float64       `json:"idle_cpu_percent"` // of one processor, between checkpoints
+	PeakMiB        float64       `json:"peak_mib"`         // resident memory of the coordinator
+	RegisteredS    result.Sample `json:"registered_s"`     // from a restart of the coordinator until it has heard from all nodes
+}
+
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
+	o, err := parseOptions(args, stderr)
+	if err != nil {
+		return err
+	}
+	doc, err := result.New[row](ctx, name)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(o.scratch, "fermata-"+name+"-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	program := filepath.Join(dir, "fermata")
+	if err := labrun.Build(ctx, program); err != nil {
+		return err
+	}
+	note := result.Notes(stderr)
+	for i, nodes := range o.nodes {
+		s := &site{dir: filepath.Join(dir, strconv.Itoa(i)), program: program, nodes: nodes, note: note}
+		r, err := s.measure(ctx, o)
+		if err != nil {
+			return fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		doc.Rows = append(doc.Rows, r)
+	}
+	first, last := doc.Rows[0], doc.Rows[len(doc.Rows)-1]
+	doc.Goals = []result.Goal{
+		result.AtMost(fmt.Sprintf("%d nodes: last cut, ms", last.Nodes), 100, last.LastCutMS.Median()),
+		result.AtMost(fmt.Sprintf("%d nodes: commit, ms", last.Nodes), 2000, last.CommitMS.Median()),
+		result.AtMost(fmt.Sprintf("processor time for each node, over that with %d nodes", first.Nodes), 1.3, last.CPUMS/first.CPUMS),
+		result.AtMost(fmt.Sprintf("bytes for each node, over those with %d nodes", first.Nodes), 1.3, last.Bytes/first.Bytes),
+	}
+	return doc.Print(stdout, o.json, columns)
+}
+
+var columns = []result.Column[row]{
+	{Name: "NODES", Cell: func(r row) string { return strconv.Itoa(r.Nodes) }},
+	{Name: "START s", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.StartS) }},
+	{Name: "LAST CUT ms", Cell: func(r row) string { return r.LastCutMS.String() }},
+	{Name: "COMMIT ms", Cell: func(r row) string { return r.CommitMS.String() }},
+	{Name: "MESSAGES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.Messages) }},
+	{Name: "BYTES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.Bytes) }},
+	{Name: "CPU ms/NODE", Cell: func(r row) string { return fmt.Sprintf("%.2f", r.CPUMS) }},
+	{Name: "IDLE CPU %", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.IdleCPUPercent) }},
+	{Name: "PEAK MiB", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.PeakMiB) }},
+	{Name: "REGISTERED s", Cell: func(r row) string { return r.RegisteredS.String() }},
+	{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.CommitMS)) }},
+}
