@@ -287,12 +287,15 @@ func (c *coordinator) call(req round.Request) {
 			c.input(func() { w.fail(l.Step(r)) })
 		}
 	}
+	n := w.nodes[req.To]
 	back := func(r round.Reply) {
+		if n.isCutOff() {
+			return
+		}
 		for range w.copies() {
 			w.after(w.delay(), func() { result(r) })
 		}
 	}
-	n := w.nodes[req.To]
 	for range w.copies() {
 		w.after(w.delay(), func() { n.serve(req, back) })
 	}

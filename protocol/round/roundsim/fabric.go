@@ -73,7 +73,7 @@ func (w *world) sendMarker(from, to round.NodeID, e round.Epoch) {
 // transmit calls deliver when everything that was sent on the link before has arrived.
 func (w *world) transmit(from, to round.NodeID, deliver func()) {
 	l := w.links[linkID{from, to}]
-	if !w.nodes[to].up || w.chance(w.cfg.LinkBreak) {
+	if !w.nodes[to].up || w.nodes[from].isCutOff() || w.nodes[to].isCutOff() || w.chance(w.cfg.LinkBreak) {
 		w.breakLink(from, to)
 		return
 	}

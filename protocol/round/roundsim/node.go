@@ -16,6 +16,8 @@ type node struct {
 	up   bool
 	gen  int // grows with every crash, which makes the work of the old process ineffective
 
+	cutOffUntil Time // until then, no message reaches or leaves it
+
 	member  *round.Member
 	busy    bool     // the driver is writing the journal
 	inputs  []func() // inputs of member that arrived while busy
@@ -53,6 +55,8 @@ func newNode(w *world, name round.NodeID) *node {
 		durable: make(map[round.Epoch]*image),
 	}
 }
+
+func (n *node) isCutOff() bool { return n.w.now < n.cutOffUntil }
 
 func (n *node) memberConfig() round.MemberConfig {
 	return round.MemberConfig{Cluster: "c", Node: n.name, Tick: 1, SilenceTicks: silenceTicks}
@@ -135,6 +139,9 @@ func (n *node) input(do func()) {
 
 // serve handles a request that has arrived over the network.
 func (n *node) serve(req round.Request, answer func(round.Reply)) {
+	if n.isCutOff() {
+		return
+	}
 	n.input(func() {
 		err := n.member.Step(req)
 		switch {

@@ -27,6 +27,7 @@ type Config struct {
 
 	CallLoss, CallDouble    int // per message: it is lost, it arrives twice
 	LinkBreak               int // per frame or marker between nodes
+	Partition               int // every 10 time units: a random node is cut off from everybody
 	MemberCrash, LeadCrash  int // every 10 time units, for a random node or coordinator
 	Election, Cancellation  int // every 10 time units
 	StepFailure             int // per action
@@ -47,7 +48,7 @@ func Storm(seed uint64) Config {
 		Seed: seed, Nodes: 1 + rng.IntN(4), Coordinators: 1 + rng.IntN(3), Rounds: 2 + rng.IntN(4), Chaos: 3000,
 		CallLoss: some(200), CallDouble: some(200), LinkBreak: some(15),
 		MemberCrash: some(8), LeadCrash: some(6), Election: some(6), Cancellation: some(4),
-		StepFailure: some(30), StoreLoss: some(900), JournalBreak: some(200), SlowStep: some(30),
+		StepFailure: some(30), StoreLoss: some(900), JournalBreak: some(200), SlowStep: some(30), Partition: some(8),
 	}
 }
 
@@ -81,7 +82,7 @@ type Stats struct {
 	SelfResumed, MemberCrashes, LeadCrashes, Refused, Contended int
 	FramesRecorded, JournalBreaks, BarrierCuts, CommitsFollowed int
 	ColouredCuts, EarlyFrames, PatienceEnds, Orphans            int
-	AbortsStored, SettledCommits, SettledAborts                 int
+	AbortsStored, SettledCommits, SettledAborts, Partitions     int
 }
 
 // Add adds o to s.
@@ -108,6 +109,7 @@ func (s *Stats) Add(o Stats) {
 	s.AbortsStored += o.AbortsStored
 	s.SettledCommits += o.SettledCommits
 	s.SettledAborts += o.SettledAborts
+	s.Partitions += o.Partitions
 }
 
 // Run simulates one run. It returns an error for the first violation of an invariant, with the
@@ -123,6 +125,35 @@ func Run(cfg Config) (Stats, error) {
 		return w.stats, fmt.Errorf("seed %d, time %d: %w\n%s", cfg.Seed, w.now, w.err, w.tail())
 	}
 	return w.stats, nil
+}
+
+// Shrink returns a Config with fewer nodes and faults whose run still fails.
+//
+// Preconditions: the run of cfg fails.
+func Shrink(cfg Config) Config {
+	knobs := []*int{
+		&cfg.CallLoss, &cfg.CallDouble, &cfg.LinkBreak, &cfg.Partition, &cfg.MemberCrash, &cfg.LeadCrash, &cfg.Election, &cfg.Cancellation,
+		&cfg.StepFailure, &cfg.StoreLoss, &cfg.JournalBreak, &cfg.SlowStep,
+	}
+	// lower sets a knob to a value, unless the run then succeeds.
+	lower := func(knob *int, to int) bool {
+		was := *knob
+		if *knob = to; to < was {
+			if _, err := Run(cfg); err != nil {
+				return true
+			}
+		}
+		*knob = was
+		return false
+	}
+	for _, knob := range knobs {
+		lower(knob, 0)
+	}
+	for _, knob := range []*int{&cfg.Rounds, &cfg.Nodes, &cfg.Coordinators} {
+		for to := 1; to < *knob && !lower(knob, to); to++ {
+		}
+	}
+	return cfg
 }
 
 type world struct {
@@ -226,13 +257,19 @@ func (w *world) checkEnd() {
 	}
 }
 
-// mishaps causes random crashes, elections and cancellations, every 10 time units.
+// mishaps causes random crashes, partitions, elections and cancellations, every 10 time units.
 func (w *world) mishaps() {
 	if w.calm {
 		return
 	}
 	if w.chance(w.cfg.MemberCrash) {
 		w.nodes[w.names[w.rng.IntN(len(w.names))]].crash()
+	}
+	if w.chance(w.cfg.Partition) {
+		n := w.nodes[w.names[w.rng.IntN(len(w.names))]]
+		n.cutOffUntil = min(w.now+w.some(400), w.cfg.Chaos)
+		w.stats.Partitions++
+		w.logf("%s is cut off until %d", n.name, n.cutOffUntil)
 	}
 	if w.chance(w.cfg.LeadCrash) {
 		w.leads[w.rng.IntN(len(w.leads))].crash()
