@@ -636,6 +636,7 @@ func TestCheckpoint_RepeatedRequestWaitsForTheRecovery(t *testing.T) {
 	<-arrived
 	l.election.Depose()
 	wantFault(t, <-ended, fault.Unknown)
+	second.awaitLead()
 	close(goOn)
 	if err := take(second); err != nil {
 		t.Errorf("the repeated request: %v", err)

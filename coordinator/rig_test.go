@@ -234,11 +234,16 @@ func (l *rig) ready(i int) *client {
 // awaitNodes waits until the coordinator leads and all nodes have registered.
 func (c *client) awaitNodes() {
 	c.rig.t.Helper()
+	c.awaitLead()
+	c.rig.await("all nodes are registered", func() bool { return c.alive() == len(c.rig.agents) })
+}
+
+func (c *client) awaitLead() {
+	c.rig.t.Helper()
 	c.rig.await("the coordinator leads", func() bool {
 		_, err := c.DeleteCluster(c.rig.t.Context(), &api.DeleteClusterRequest{Name: "nobody"})
 		return fault.ClassOf(err) == fault.NotFound
 	})
-	c.rig.await("all nodes are registered", func() bool { return c.alive() == len(c.rig.agents) })
 }
 
 func (c *client) alive() int {

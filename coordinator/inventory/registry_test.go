@@ -65,3 +65,14 @@ func TestLeaseBegun_IsNotBeforeGuestsWereCreated(t *testing.T) {
 		t.Error("a registration that was sent before the guests existed could give them a longer lease")
 	}
 }
+
+func TestTroubles_AreRecordedOnceInAnyOrder(t *testing.T) {
+	r := newRegistry(t)
+	for _, state := range []api.GuestState{api.GuestState_GUEST_STATE_DEAD, api.GuestState_GUEST_STATE_RUNNING, api.GuestState_GUEST_STATE_DEAD} {
+		register(t, r, &api.GuestStatus{Cluster: "web", Name: "a", Epoch: 1, State: state})
+	}
+	found, err := r.cfg.History.Entries(t.Context(), func(e *api.HistoryEntry) bool { return e.GetKind() == history.GuestExited })
+	if len(found) != 1 {
+		t.Errorf("entries %v (%v), want one", found, err)
+	}
+}

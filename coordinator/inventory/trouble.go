@@ -64,11 +64,24 @@ func (r *Registry) Inherit(ctx context.Context) error {
 	return nil
 }
 
+// outdates reports whether t is the end of a guest that a description of its node still lists. Registrations
+// and answers to queries overtake each other.
+func (t trouble) outdates(info *api.NodeInfo) bool {
+	return slices.ContainsFunc(info.GetGuests(), func(g *api.GuestStatus) bool {
+		return g.GetCluster() == t.cluster && g.GetName() == t.guest && g.GetEpoch() <= t.epoch
+	})
+}
+
 // noteTroubles records the troubles of a node that are new.
 func (r *Registry) noteTroubles(info *api.NodeInfo) {
 	now, texts := troublesOf(info)
 	r.mu.Lock()
 	before := r.troubles[info.GetName()]
+	for _, t := range before {
+		if t.outdates(info) && !slices.Contains(now, t) {
+			now, texts = append(now, t), append(texts, "")
+		}
+	}
 	r.troubles[info.GetName()] = now
 	r.mu.Unlock()
 	for i, t := range now {
