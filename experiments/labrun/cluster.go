@@ -3,6 +3,7 @@ package labrun
 import (
 	"context"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strings"
 	"time"
@@ -42,4 +43,19 @@ func (s *Scratch) BringGuests(ctx context.Context, clusterName, guestDir string,
 		}
 		return true, nil
 	})
+}
+
+// Unattended gives a running cluster automatic checkpoints and automatic recovery. policy are further flags of
+// "cluster policy set". The cluster is restarted once, so that its guests are fenced.
+func (l *Lab) Unattended(ctx context.Context, clusterName string, every time.Duration, policy ...string) error {
+	for _, args := range [][]string{
+		{"checkpoint", clusterName},
+		append([]string{"cluster", "policy", "set", clusterName, "--every", every.String(), "--recovery", "auto", "--reset-after", "0s"}, policy...),
+		{"rollback", clusterName},
+	} {
+		if err := l.Command(ctx, io.Discard, nil, args...); err != nil {
+			return err
+		}
+	}
+	return nil
 }

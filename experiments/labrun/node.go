@@ -2,12 +2,14 @@ package labrun
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"fermata/coordinator/history"
@@ -33,11 +35,30 @@ func (l *Lab) Plug(ctx context.Context, node string, in bool) error {
 	return nil
 }
 
-// Events returns the entries of the history that have a kind and were recorded after a time.
+// KillNode cuts a node off and kills its agent, its data plane and those of the guests that it has. Like a
+// dead machine, it then does not even refuse connections. Plug brings it back.
+func (l *Lab) KillNode(ctx context.Context, node string, guests []Placed) (died time.Time, err error) {
+	agent, err1 := l.AgentPID(node)
+	plane, err2 := l.DataPlanePID(node)
+	if err := errors.Join(err1, err2); err != nil {
+		return died, err
+	}
+	died, err = time.Now(), l.Plug(ctx, node, false)
+	errs := []error{err, syscall.Kill(agent, syscall.SIGKILL), syscall.Kill(plane, syscall.SIGKILL)}
+	for _, g := range guests {
+		if g.Node == node {
+			errs = append(errs, syscall.Kill(g.PID, syscall.SIGKILL))
+		}
+	}
+	return died, errors.Join(errs...)
+}
+
+// Events returns the entries of the history that have a kind and were recorded after a time. An empty kind
+// stands for all.
 func (l *Lab) Events(ctx context.Context, kind string, after time.Time) ([]history.EntryDocument, error) {
 	var doc struct{ Events []history.EntryDocument }
 	err := l.Command(ctx, io.Discard, &doc, "events", "--last", "0", "-o", "json")
-	return slices.DeleteFunc(doc.Events, func(e history.EntryDocument) bool { return e.Kind != kind || !e.Time.After(after) }), err
+	return slices.DeleteFunc(doc.Events, func(e history.EntryDocument) bool { return kind != "" && e.Kind != kind || !e.Time.After(after) }), err
 }
 
 // AwaitEvent returns the first entry that Events finds, as soon as there is one.

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"fermata/coordinator/history"
@@ -40,14 +39,8 @@ func measure(ctx context.Context, o options, lease time.Duration, note func(stri
 	if err := lab.BringGuests(ctx, name, o.guestDir, o.memoryMiB, guests.Cluster{Count: o.guests, Work: guests.Idle, Tick: tick}, ticks); err != nil {
 		return r, err
 	}
-	for _, args := range [][]string{
-		{"checkpoint", name},
-		{"cluster", "policy", "set", name, "--every", o.every.String(), "--recovery", "auto", "--reset-after", "0s"},
-		{"rollback", name}, // so that the guests are fenced
-	} {
-		if err := lab.Command(ctx, io.Discard, nil, args...); err != nil {
-			return r, err
-		}
+	if err := lab.Unattended(ctx, name, o.every); err != nil {
+		return r, err
 	}
 	r.LeaseS = lease.Seconds()
 	for i := range o.n {
@@ -83,7 +76,7 @@ func (r *row) lose(ctx context.Context, lab *labrun.Lab, o options) error {
 		return err
 	}
 	node := placed[rand.N(len(placed))].Node
-	died, err := kill(ctx, lab, node, placed)
+	died, err := lab.KillNode(ctx, node, placed)
 	if err != nil {
 		return err
 	}
@@ -106,23 +99,6 @@ func (r *row) lose(ctx context.Context, lab *labrun.Lab, o options) error {
 	r.AnsweredS = append(r.AnsweredS, answered.Sub(died).Seconds())
 	r.LostIntervals = append(r.LostIntervals, died.Sub(checkpoint.Created).Seconds()/o.every.Seconds())
 	return lab.Plug(ctx, node, true)
-}
-
-// kill cuts a node off and kills its processes. Like a dead machine, it then does not even refuse connections.
-func kill(ctx context.Context, lab *labrun.Lab, node string, placed []labrun.Placed) (died time.Time, err error) {
-	agent, err1 := lab.AgentPID(node)
-	plane, err2 := lab.DataPlanePID(node)
-	if err := errors.Join(err1, err2); err != nil {
-		return died, err
-	}
-	died, err = time.Now(), lab.Plug(ctx, node, false)
-	errs := []error{err, syscall.Kill(agent, syscall.SIGKILL), syscall.Kill(plane, syscall.SIGKILL)}
-	for _, g := range placed {
-		if g.Node == node {
-			errs = append(errs, syscall.Kill(g.PID, syscall.SIGKILL))
-		}
-	}
-	return died, errors.Join(errs...)
 }
 
 // awaitAnswers returns the time at which every guest of the next incarnation has printed a heartbeat, on

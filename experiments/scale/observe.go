@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -51,7 +49,7 @@ func (s *site) observe(ctx context.Context, o options) (r row, err error) {
 	if err := s.checkpoints(ctx, o.n, &r); err != nil {
 		return r, err
 	}
-	if r.PeakMiB, err = peakMiB(s.coordinator.Process.Pid); err != nil {
+	if r.PeakMiB, err = result.MemoryMiB(s.coordinator.Process.Pid, "VmHWM"); err != nil {
 		return r, err
 	}
 	for range o.restarts {
@@ -145,16 +143,4 @@ func follow(events grpc.ServerStreamingClient[api.Event], err error) (last *api.
 		return last, nil
 	}
 	return nil, err
-}
-
-// peakMiB returns the largest resident set that a process has had (proc_pid_status(5)).
-func peakMiB(pid int) (float64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	_, rest, _ := strings.Cut(string(status), "VmHWM:")
-	var kiB float64
-	_, err = fmt.Sscan(rest, &kiB)
-	return kiB / 1024, err
 }

@@ -86,13 +86,15 @@ func (s *site) identity(role identity.Role, name string) (*identity.Identity, er
 	return identity.Load(f.Cert, f.Key, f.CA)
 }
 
+// configure writes the coordinator's configuration. Its first query takes longer than the default allows,
+// because this one machine computes both sides of all TLS handshakes.
 func (s *site) configure() error {
 	f, err := s.issue(identity.RoleCoordinator, "head")
 	if err != nil {
 		return err
 	}
 	return os.WriteFile(s.path("coordinator.yaml"), fmt.Appendf(nil,
-		"listen: [%q]\nrepository: %q\ncertificate: %q\nkey: %q\nca: %q\netcd: {embedded: %q}\n",
+		"listen: [%q]\nrepository: %q\ncertificate: %q\nkey: %q\nca: %q\netcd: {embedded: %q}\ntimeouts: {status: 30s}\n",
 		s.address(), s.path("repository"), f.Cert, f.Key, f.CA, s.path("etcd")), 0o600)
 }
 

@@ -6,13 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"fermata/experiments/result"
 )
 
 // tool is a program that can store images.
@@ -57,21 +58,6 @@ func command(ctx context.Context, s step, bytesOf int64, dir string, env []strin
 		m.PeakKiB = u.Maxrss
 	}
 	return m, stdout.Bytes(), nil
-}
-
-// size returns the total size of the files below dir.
-func size(dir string) (n int64, err error) {
-	err = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		info, err := d.Info()
-		if err == nil {
-			n += info.Size()
-		}
-		return err
-	})
-	return n, err
 }
 
 // current links the files of generation g into place/current, so that a tool finds changed files
@@ -138,7 +124,7 @@ func (b backup) measure(ctx context.Context, in images, place string) ([]measure
 		if err != nil {
 			return nil, err
 		}
-		if m.Stored, err = size(b.repo); err != nil {
+		if m.Stored, err = result.DirBytes(b.repo); err != nil {
 			return nil, err
 		}
 		if g == 1 {
@@ -165,7 +151,7 @@ func (b backup) measure(ctx context.Context, in images, place string) ([]measure
 		m := sum(all...)
 		m.Bytes = n
 		var err error
-		m.Stored, err = size(b.repo)
+		m.Stored, err = result.DirBytes(b.repo)
 		return m, err
 	}
 	m, err := run(restore, in.bytes, back, b.restore)
@@ -228,7 +214,7 @@ func perFile(ctx context.Context, in images, place string, there, back func(from
 		m := sum(all...)
 		m.Bytes = in.bytes
 		var err error
-		if m.Stored, err = size(stored); err != nil {
+		if m.Stored, err = result.DirBytes(stored); err != nil {
 			return nil, err
 		}
 		if g == 1 {

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/experiments/result"
 	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
@@ -89,7 +90,7 @@ func (w *worker) timed(s step, bytesOf int64, do func() error) (*measurement, er
 	}
 	m := measurement{Step: s, Bytes: bytesOf, Wall: time.Since(begun).Seconds(), CPU: cpuSeconds() - cpu}
 	var err error
-	m.Stored, err = size(w.cfg.Dir)
+	m.Stored, err = result.DirBytes(w.cfg.Dir)
 	w.steps = append(w.steps, m)
 	return &w.steps[len(w.steps)-1], err
 }
