@@ -46,7 +46,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 			s := a.statusOf(g)
 			s.Nics = cardStatus(g, stats.Ports)
 			if err := g.Hooks.Problem(); err != nil {
-				s.Reason = text.OneLine(err)
+				s.Reason = strings.TrimPrefix(s.Reason+"; "+text.OneLine(err), "; ")
 			}
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)

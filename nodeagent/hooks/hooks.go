@@ -47,6 +47,9 @@ type Hooks struct {
 	cancel  context.CancelFunc
 	undoing sync.WaitGroup
 
+	// running is a command whose end has not been seen; nil: none. Before and undo use it, never at the same time.
+	running *guestagent.Process
+
 	mu   sync.Mutex
 	span *span // the latest; nil if there has been none; guarded by mu
 }
@@ -117,13 +120,16 @@ func (h *Hooks) Before(ctx context.Context) error {
 	if err := h.cfg.Agent.Ping(ctx); err != nil {
 		return failure("run hooks", err)
 	}
+	if err := h.awaitRunning(ctx); err != nil {
+		return err
+	}
 	if err := h.cfg.Journal(true); err != nil {
 		return err
 	}
 	s := h.begin()
-	time.AfterFunc(maxQuiesced, func() { h.end(s, expired) })
+	defer func() { time.AfterFunc(maxQuiesced, func() { h.end(s, expired) }) }()
 	if len(spec.Before) > 0 {
-		if err := h.cfg.Agent.Run(ctx, spec.Before); err != nil {
+		if err := h.run(ctx, spec.Before); err != nil {
 			return failure("hook before", err)
 		}
 	}
@@ -133,8 +139,37 @@ func (h *Hooks) Before(ctx context.Context) error {
 	return nil
 }
 
-// After begins to undo what Before has done, in this agent or in the one that took the guest's checkpoint. It
-// does not block, and is idempotent.
+// run runs a command in the guest.
+func (h *Hooks) run(ctx context.Context, command []string) error {
+	starting, cancel := h.limit(h.ctx) // not ctx, so that an abort does not lose track of the command
+	defer cancel()
+	p, err := h.cfg.Agent.Start(starting, command)
+	if err != nil {
+		return err
+	}
+	over, err := h.cfg.Agent.Wait(ctx, p)
+	if !over {
+		h.running = &p
+	}
+	return err
+}
+
+// awaitRunning waits for a command that has taken too long. The next one must not overtake it.
+func (h *Hooks) awaitRunning(ctx context.Context) error {
+	if h.running == nil {
+		return nil
+	}
+	if over, err := h.cfg.Agent.Wait(ctx, *h.running); !over {
+		return failure("wait for the previous hook", err)
+	}
+	h.running = nil
+	return nil
+}
+
+// After begins to undo what Before has done, even if another agent had called Before. It does not block, and is
+// idempotent.
+//
+// Preconditions: no call of Before is in progress.
 func (h *Hooks) After() {
 	if s, _ := h.latest(); s != nil {
 		h.end(s, released)
@@ -179,15 +214,18 @@ func (h *Hooks) undo(s *span) {
 func (h *Hooks) attempt() (again bool, problem error) {
 	ctx, cancel := h.limit(h.ctx)
 	defer cancel()
-	err := h.Thaw(ctx)
-	if problem = failure("thaw file systems", err); err != nil && !errors.Is(err, guestagent.ErrRefused) {
-		return true, problem
+	if err := h.Thaw(ctx); err != nil {
+		return true, failure("thaw file systems", err)
 	}
-	if after := h.cfg.Spec.GetAfter(); len(after) > 0 {
-		err = h.cfg.Agent.Run(ctx, after)
-		return errors.Is(err, guestagent.ErrSilent), errors.Join(problem, failure("hook after", err))
+	after := h.cfg.Spec.GetAfter()
+	if len(after) == 0 {
+		return false, nil
 	}
-	return false, problem
+	if err := h.awaitRunning(ctx); err != nil {
+		return true, err
+	}
+	err := h.run(ctx, after)
+	return errors.Is(err, guestagent.ErrSilent) && h.running == nil, failure("hook after", err)
 }
 
 // Thaw only thaws the guest's file systems. Its agent accepts no other request before that.

@@ -23,6 +23,7 @@ import (
 type script struct {
 	mu     sync.Mutex
 	silent bool     // guarded by mu
+	slow   bool     // commands do not end; guarded by mu
 	did    []string // guarded by mu
 }
 
@@ -36,6 +37,12 @@ func (s *script) setSilent(silent bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.silent = silent
+}
+
+func (s *script) setSlow(slow bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.slow = slow
 }
 
 // expect checks what has happened since the previous call.
@@ -70,7 +77,9 @@ func (s *script) serve(conn net.Conn) {
 			}
 		}
 		_ = json.Unmarshal([]byte(strings.TrimPrefix(lines.Text(), "\xff")), &req) // the test fails without an answer
-		answer := `{"return": {"exited": true}}`
+		s.mu.Lock()
+		answer := fmt.Sprintf(`{"return": {"exited": %t}}`, !s.slow)
+		s.mu.Unlock()
 		switch req.Execute {
 		case "guest-sync-delimited":
 			answer = fmt.Sprintf("\xff{\"return\": %d}", req.Arguments.ID)
@@ -83,8 +92,7 @@ func (s *script) serve(conn net.Conn) {
 	}
 }
 
-// quiescedGuest returns hooks whose Before has succeeded.
-func quiescedGuest(t *testing.T) (*Hooks, *script) {
+func newGuest(t *testing.T) (*Hooks, *script) {
 	s := &script{}
 	h := New(Config{
 		Spec:  &api.GuestHooks{Before: []string{"before"}, Freeze: true, After: []string{"after"}, TimeoutMs: 5000},
@@ -95,6 +103,12 @@ func quiescedGuest(t *testing.T) (*Hooks, *script) {
 		},
 	}, false)
 	t.Cleanup(h.Close)
+	return h, s
+}
+
+// quiescedGuest returns hooks whose Before has succeeded.
+func quiescedGuest(t *testing.T) (*Hooks, *script) {
+	h, s := newGuest(t)
 	if err := h.Before(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -147,6 +161,23 @@ func TestClose_LeavesTheRestToTheNextAgent(t *testing.T) {
 		next := New(h.cfg, true)
 		defer next.Close()
 		next.After()
+		s.expect(t, "thaw", "after", "journal false")
+	})
+}
+
+func TestAfter_DoesNotOvertakeBefore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, s := newGuest(t)
+		s.setSlow(true)
+		if err := h.Before(t.Context()); !strings.Contains(fmt.Sprint(err), "hook before: not done within 5s") {
+			t.Errorf("Before: %v", err)
+		}
+		if err := h.Await(t.Context()); !strings.Contains(fmt.Sprint(err), "previous hook") {
+			t.Errorf("Await: %v", err)
+		}
+		s.expect(t, "journal true", "before", "thaw")
+		s.setSlow(false)
+		time.Sleep(2 * retryPause)
 		s.expect(t, "thaw", "after", "journal false")
 	})
 }

@@ -146,7 +146,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		}
 		k.Host.EndedMeanwhile(c, g, rec, err)
 	default:
-		log.Error("guest cannot be reached", "error", err)
+		log.Error("guest cannot be reached", "error", err, "may-be-quiesced", rec.Quiesced)
 		c.SetAside(g)
 	}
 	return nil

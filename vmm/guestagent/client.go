@@ -26,8 +26,8 @@ const pollEvery = 10 * time.Millisecond
 var (
 	// ErrSilent says that the agent has not answered, and that it was not asked to do anything.
 	ErrSilent = errors.New("the guest agent does not answer (is qemu-guest-agent running in the guest?)")
-	// ErrRefused says that the agent has answered with an error. Its text comes from the guest.
-	ErrRefused = errors.New("the guest agent refused")
+	// errRefused says that the agent has answered with an error. Its text comes from the guest.
+	errRefused = errors.New("the guest agent refused")
 )
 
 // Agent connects to the port of a guest's agent. Each method uses a connection of its own. If its context
@@ -54,38 +54,60 @@ func (a Agent) Freeze(ctx context.Context) error {
 	return a.talk(ctx, func(c *client) error { return c.call("guest-fsfreeze-freeze", struct{}{}, nil) })
 }
 
-// Thaw ends a Freeze. It is no error if nothing is frozen.
+// Thaw ends a Freeze. It is no error if nothing is frozen, or if the agent is not allowed to freeze anything.
 func (a Agent) Thaw(ctx context.Context) error {
-	return a.talk(ctx, func(c *client) error { return c.call("guest-fsfreeze-thaw", struct{}{}, nil) })
-}
-
-// Run runs a program in the guest, and returns an error unless it ends with status 0. Its output is discarded.
-//
-// Preconditions: command is not empty.
-func (a Agent) Run(ctx context.Context, command []string) error {
 	return a.talk(ctx, func(c *client) error {
-		var process struct {
-			PID int64 `json:"pid"`
+		refusal := c.call("guest-fsfreeze-thaw", struct{}{}, nil)
+		if !errors.Is(refusal, errRefused) {
+			return refusal
 		}
-		if err := c.call("guest-exec", map[string]any{"path": command[0], "arg": command[1:]}, &process); err != nil {
+		var status string
+		switch err := c.call("guest-fsfreeze-status", struct{}{}, &status); {
+		case status == "frozen":
+			return refusal
+		case errors.Is(err, errRefused):
+			return nil
+		default:
 			return err
 		}
-		var status struct {
-			Exited           bool
-			ExitCode, Signal int
-		}
-		err := wait.Until(ctx, pollEvery, func() (bool, error) {
-			err := c.call("guest-exec-status", process, &status)
+	})
+}
+
+// Process is a program that was started in the guest.
+type Process struct {
+	PID int64 `json:"pid"`
+}
+
+// Start starts a program in the guest. Its output is discarded.
+//
+// Preconditions: command is not empty.
+func (a Agent) Start(ctx context.Context, command []string) (p Process, err error) {
+	err = a.talk(ctx, func(c *client) error {
+		return c.call("guest-exec", map[string]any{"path": command[0], "arg": command[1:]}, &p)
+	})
+	return p, err
+}
+
+// Wait waits for a program, and returns an error unless it ends with status 0. over is false if the program
+// may still be running.
+func (a Agent) Wait(ctx context.Context, p Process) (over bool, err error) {
+	var status struct {
+		Exited           bool
+		ExitCode, Signal int
+	}
+	err = a.talk(ctx, func(c *client) error {
+		return wait.Until(ctx, pollEvery, func() (bool, error) {
+			err := c.call("guest-exec-status", p, &status)
 			return status.Exited, err
 		})
-		switch {
-		case status.Signal != 0:
-			return fmt.Errorf("killed by signal %d", status.Signal)
-		case status.ExitCode != 0:
-			return fmt.Errorf("exit status %d", status.ExitCode)
-		}
-		return err
 	})
+	switch {
+	case status.Signal != 0:
+		err = fmt.Errorf("killed by signal %d", status.Signal)
+	case status.ExitCode != 0:
+		err = fmt.Errorf("exit status %d", status.ExitCode)
+	}
+	return status.Exited || errors.Is(err, errRefused), err // the agent refuses programs that it does not know
 }
 
 // talk connects to the agent, and calls do once it has answered.
@@ -174,7 +196,7 @@ func (c *client) answer(into any) error {
 		return fmt.Errorf("parse the guest agent's answer: %w", err)
 	}
 	if reply.Error != nil {
-		return fmt.Errorf("%w: %s", ErrRefused, reply.Error.Desc)
+		return fmt.Errorf("%w: %s", errRefused, reply.Error.Desc)
 	}
 	if into == nil {
 		return nil
