@@ -275,3 +275,16 @@ func TestCarryOn_FailsBeforeAnythingWasEnded(t *testing.T) {
 	}
 	second.mustCheckpoint("web")
 }
+
+// Guests that run because their clocks were set are not released yet.
+func TestRestart_ReleasesAfterALateAnswerAboutClocks(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	l.timeouts = quick()
+	c := l.ready(0)
+	c.clocked("web")
+	l.agents["n2"].Inject(coordinatortest.StepClocks, coordinatortest.HangAfter())
+	_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true, StepClock: true})
+	if n := l.runningGuests("web"); err != nil || n != 2 {
+		t.Errorf("restart: %v, and frames reach %d guests; want success and 2", err, n)
+	}
+}

@@ -130,8 +130,8 @@ func (r *Registry) NoteCreated(name string) {
 }
 
 // LeaseBegun returns the latest time at which a lease of a node can have begun. Leases of earlier leaders
-// began before this term. A registration that is still on its way does not name guests that were created
-// after it was sent, so their lease cannot be withheld.
+// began before this term. The creation of guests counts, too: a registration from before it may still be on
+// its way, and would renew their lease because it does not name them.
 func (r *Registry) LeaseBegun(name string) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()

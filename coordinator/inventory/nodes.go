@@ -71,7 +71,7 @@ func (r *Registry) Inventory(ctx context.Context) (Nodes, error) {
 			fresh.LastSeenUnixNs, fresh.Alive, fresh.Cordon = info.GetLastSeenUnixNs(), true, info.GetCordon()
 			v.Info, v.Answered = fresh, true
 			if fresh.GetName() == info.GetName() {
-				r.noteTroubles(fresh) // a restart may remove a dead guest before its node has registered again
+				r.noteEndings(fresh)
 			}
 		})
 	}

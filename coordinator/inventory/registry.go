@@ -46,6 +46,7 @@ type Registry struct {
 	lost         map[string]time.Time // when each lost node was last seen; guarded by mu
 	judged       bool                 // Watch has looked for lost nodes at least once; guarded by mu
 	troubles     map[string][]trouble // of each node, as it last reported them; guarded by mu
+	queried      map[string][]trouble // see noteEndings; guarded by mu
 	changed      func(cluster string) // see OnChange; guarded by mu
 }
 
@@ -54,7 +55,8 @@ func New(cfg Config) *Registry {
 	return &Registry{
 		cfg: cfg, begun: time.Now(),
 		incarnations: map[string]string{}, heard: map[string]time.Time{}, lost: map[string]time.Time{},
-		created: map[string]time.Time{}, troubles: map[string][]trouble{}, changed: func(string) {},
+		created: map[string]time.Time{}, troubles: map[string][]trouble{}, queried: map[string][]trouble{},
+		changed: func(string) {},
 	}
 }
 

@@ -66,13 +66,24 @@ func TestLeaseBegun_IsNotBeforeGuestsWereCreated(t *testing.T) {
 	}
 }
 
-func TestTroubles_AreRecordedOnceInAnyOrder(t *testing.T) {
+// A query sees the end of a guest, an older registration arrives, and then one that has the end.
+func TestEnding_IsRecordedOnceAndWakesTheSupervisor(t *testing.T) {
 	r := newRegistry(t)
-	for _, state := range []api.GuestState{api.GuestState_GUEST_STATE_DEAD, api.GuestState_GUEST_STATE_RUNNING, api.GuestState_GUEST_STATE_DEAD} {
-		register(t, r, &api.GuestStatus{Cluster: "web", Name: "a", Epoch: 1, State: state})
+	dead := &api.GuestStatus{Cluster: "web", Name: "a", Epoch: 1, State: api.GuestState_GUEST_STATE_DEAD}
+	wantOneEntry := func() {
+		t.Helper()
+		found, err := r.cfg.History.Entries(t.Context(), func(e *api.HistoryEntry) bool { return e.GetKind() == history.GuestExited })
+		if len(found) != 1 {
+			t.Errorf("entries %v (%v), want one", found, err)
+		}
 	}
-	found, err := r.cfg.History.Entries(t.Context(), func(e *api.HistoryEntry) bool { return e.GetKind() == history.GuestExited })
-	if len(found) != 1 {
-		t.Errorf("entries %v (%v), want one", found, err)
+	r.noteEndings(&api.NodeInfo{Name: "n1", Guests: []*api.GuestStatus{dead}})
+	wantOneEntry()
+	register(t, r, &api.GuestStatus{Cluster: "web", Name: "a", Epoch: 1, State: api.GuestState_GUEST_STATE_RUNNING})
+	woken := false
+	r.OnChange(func(string) { woken = true })
+	register(t, r, dead)
+	if wantOneEntry(); !woken {
+		t.Error("the supervisor does not learn that the registration has changed")
 	}
 }

@@ -64,29 +64,35 @@ func (r *Registry) Inherit(ctx context.Context) error {
 	return nil
 }
 
-// outdates reports whether t is the end of a guest that a description of its node still lists. Registrations
-// and answers to queries overtake each other.
-func (t trouble) outdates(info *api.NodeInfo) bool {
-	return slices.ContainsFunc(info.GetGuests(), func(g *api.GuestStatus) bool {
-		return g.GetCluster() == t.cluster && g.GetName() == t.guest && g.GetEpoch() <= t.epoch
-	})
+// noteEndings records the ends of guests that a query has seen before their node has registered them. A
+// restart may remove these guests first.
+func (r *Registry) noteEndings(info *api.NodeInfo) {
+	now, texts := troublesOf(info)
+	r.mu.Lock()
+	recorded := r.recorded(info.GetName())
+	r.queried[info.GetName()] = slices.DeleteFunc(slices.Clone(now), func(t trouble) bool { return t.guest == "" })
+	r.mu.Unlock()
+	for i, t := range now {
+		if t.guest != "" && !slices.Contains(recorded, t) {
+			r.record(info, t, texts[i])
+		}
+	}
 }
 
-// noteTroubles records the troubles of a node that are new.
+// noteTroubles records the troubles in a registration that are new. Supervisors read registrations, so it also
+// tells them of troubles that a query has seen before.
 func (r *Registry) noteTroubles(info *api.NodeInfo) {
 	now, texts := troublesOf(info)
 	r.mu.Lock()
-	before := r.troubles[info.GetName()]
-	for _, t := range before {
-		if t.outdates(info) && !slices.Contains(now, t) {
-			now, texts = append(now, t), append(texts, "")
-		}
-	}
+	before, recorded := r.troubles[info.GetName()], r.recorded(info.GetName())
 	r.troubles[info.GetName()] = now
+	r.queried[info.GetName()] = slices.DeleteFunc(r.queried[info.GetName()], func(t trouble) bool { return slices.Contains(now, t) })
 	r.mu.Unlock()
 	for i, t := range now {
+		if !slices.Contains(recorded, t) {
+			r.record(info, t, texts[i])
+		}
 		if !slices.Contains(before, t) {
-			r.cfg.History.Record(&api.HistoryEntry{Kind: t.kind, Cluster: t.cluster, Node: info.GetName(), Guest: t.guest, Text: texts[i]})
 			r.tell(t.cluster)
 		}
 	}
@@ -95,4 +101,15 @@ func (r *Registry) noteTroubles(info *api.NodeInfo) {
 			r.tell(t.cluster)
 		}
 	}
+}
+
+// recorded returns the present troubles of a node that are in the history.
+//
+// Preconditions: mu is held.
+func (r *Registry) recorded(node string) []trouble {
+	return slices.Concat(r.troubles[node], r.queried[node])
+}
+
+func (r *Registry) record(info *api.NodeInfo, t trouble, text string) {
+	r.cfg.History.Record(&api.HistoryEntry{Kind: t.kind, Cluster: t.cluster, Node: info.GetName(), Guest: t.guest, Text: text})
 }

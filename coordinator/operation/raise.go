@@ -202,14 +202,13 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 		return brought{}, err
 	}
 	up, err := r.bringUp(ctx, r.incarnation, tg.Parts, r.stepClock, r.p)
-	for _, part := range tg.Parts {
-		r.Nodes.NoteCreated(part.Node.Name)
-	}
 	if isUncertain(err) && r.Term.Context().Err() == nil {
 		// All nodes may have succeeded, with only an answer lost.
 		if now, askErr := r.standing(r.Term.Context(), r.cluster, epoch, 0); askErr == nil && now == allRun {
 			r.Logger.Warn("a node did not answer in time, but all guests run", "cluster", r.cluster, "epoch", epoch, "error", err)
-			err = nil
+			if err = nil; r.stepClock { // guests also run while their clocks are set, but behind closed gates
+				up.clockNotStepped, err = r.release(r.Term.Context(), r.incarnation, partNodes(tg.Parts), true, r.p)
+			}
 		}
 	}
 	return up, err

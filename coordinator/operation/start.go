@@ -45,6 +45,9 @@ func (r *Runner) bringUp(ctx context.Context, inc deploy.Incarnation, parts []de
 // clocks are set before any frame flows. It returns the guests whose clock could not be set,
 // each with the reason. It is idempotent.
 func (r *Runner) release(ctx context.Context, inc deploy.Incarnation, nodes []deploy.Node, stepClock bool, p Progress) (notStepped []string, err error) {
+	for _, node := range nodes {
+		r.Nodes.NoteCreated(node.Name)
+	}
 	if stepClock {
 		p(&api.Event{Step: deploy.StepClocks})
 		if notStepped, err = r.Deployer.StepClocks(ctx, inc, nodes); err != nil {

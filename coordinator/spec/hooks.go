@@ -26,7 +26,7 @@ const (
 	hookContinues = "continue"
 )
 
-// decodeHooks returns nil for hooks that do nothing. With them, a guest overrides the defaults.
+// decodeHooks returns nil for "hooks: {}", which turns off the hooks in defaults for one guest.
 func decodeHooks(at place) *Hooks {
 	f, _ := at.fields("before", "freeze", "after", "timeout", "on_failure")
 	h := &Hooks{Timeout: defaultHookTimeout, OnFailure: hookAborts}

@@ -218,12 +218,13 @@ func (l *leader) restart(sleep sleeper, from *checkpoint, automatic, attempt boo
 			begun := max(l.begun, l.heard[n], l.created[n])
 			left = max(left, policy.Wait(w.plan.Lease)-(l.clock.read()-begun))
 		}
-		raised = sleep(l.clock.real(left)) &&
-			len(l.call(sleep, hosts, func(n *node) { n.create(c) })) == 0 &&
-			len(l.call(sleep, hosts, func(n *node) { n.release(c.Since) })) == 0
+		raised = sleep(l.clock.real(left)) && len(l.call(sleep, hosts, func(n *node) { n.create(c) })) == 0
+	}
+	if raised {
 		for _, n := range hosts {
 			l.created[n] = l.clock.read()
 		}
+		raised = len(l.call(sleep, hosts, func(n *node) { n.release(c.Since) })) == 0
 	}
 	if !raised {
 		l.call(sleep, hosts, func(n *node) { n.destroy(c.Since + 1) })
