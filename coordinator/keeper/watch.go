@@ -91,7 +91,7 @@ func (w *watch) take(ctx context.Context, state schedule.State) error {
 		return err
 	}
 	w.Logger.Warn("automatic checkpoint failed", "cluster", w.cluster, "failures", state.Done.Failures+1, "error", err)
-	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Failed(now, clip(text.OneLine(err))) })
+	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Failed(now, store.ClipReason(text.OneLine(err))) })
 }
 
 // deleteOld deletes the checkpoints that no rule keeps, or leaves that for later. If their turn has
@@ -129,7 +129,7 @@ func (w *watch) note(ctx context.Context, what, why string) error {
 		w.History.Record(&api.HistoryEntry{Kind: history.CheckpointMissed, Cluster: w.cluster, Text: why})
 	}
 	now := w.Clock.Now()
-	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Noted(now, clip(what+": "+why)) })
+	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Noted(now, store.ClipReason(what+": "+why)) })
 }
 
 func (w *watch) record(ctx context.Context, change func(store.Checkpoints) store.Checkpoints) error {
@@ -138,5 +138,3 @@ func (w *watch) record(ctx context.Context, change func(store.Checkpoints) store
 		return nil
 	})
 }
-
-func clip(reason string) string { return text.Clip(reason, store.MaxReasonBytes) }

@@ -8,7 +8,6 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 // incarnationOf returns the incarnation of a cluster that began in epoch.
@@ -54,7 +53,7 @@ func (r *Runner) nextEpoch(ctx context.Context, cluster string, seen inventory.N
 // settle returns a change that puts the cluster's record into a final state.
 func settle(state api.ClusterState, reason string) func(*store.Cluster) error {
 	return func(c *store.Cluster) error {
-		c.State, c.Reason = state, text.Clip(reason, store.MaxReasonBytes)
+		c.State, c.Reason = state, store.ClipReason(reason)
 		return nil
 	}
 }

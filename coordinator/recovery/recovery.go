@@ -41,7 +41,7 @@ func Decide(c store.Cluster, s *spec.Spec, f Failure, now time.Time) Decision {
 		}
 	}
 	if !f.Down || r.Failure == "" { // otherwise an attempt has ended the guests, and their failure stays the cause
-		r.Failure = clip(f.Text)
+		r.Failure = store.ClipReason(f.Text)
 	}
 	switch {
 	case policy.Mode == spec.RecoverNever || f.Causes&policy.On == 0:
@@ -75,7 +75,7 @@ func crashLoop(r store.Recovery) string {
 	if r.Reason != "" {
 		why += "; the last one: " + r.Reason
 	}
-	return clip(why)
+	return store.ClipReason(why)
 }
 
 // Due returns when the next attempt for a pending failure is due, which may be now. The first is due at once.
@@ -96,11 +96,9 @@ func Failed(r store.Recovery, err error, now time.Time) store.Recovery {
 	if r.Phase != store.Pending { // an operator has been faster
 		return r
 	}
-	r.Refused, r.Reason = now, clip(text.OneLine(err))
+	r.Refused, r.Reason = now, store.ClipReason(text.OneLine(err))
 	if errors.Is(err, ErrNoCheckpoint) || fault.ClassOf(err) == fault.Corrupt {
 		r.Phase = store.Abandoned
 	}
 	return r
 }
-
-func clip(s string) string { return text.Clip(s, store.MaxReasonBytes) }

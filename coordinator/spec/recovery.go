@@ -27,9 +27,9 @@ type RecoveryMode uint8
 
 // The modes.
 const (
-	RecoverNever RecoveryMode = iota // nobody is told to
+	RecoverNever RecoveryMode = iota // the coordinator restarts nothing and asks nobody
 	RecoverAsk                       // the coordinator asks an operator
-	RecoverAuto                      // the coordinator does
+	RecoverAuto                      // the coordinator restarts the cluster
 )
 
 var modeNames = []string{RecoverNever: never, RecoverAsk: "ask", RecoverAuto: auto}

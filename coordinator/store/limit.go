@@ -11,6 +11,7 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 )
 
 // Limits of what is stored. Together they keep the largest transaction, which begins an
@@ -23,6 +24,9 @@ const (
 	MaxAssignments = 1024
 	MaxEntryBytes  = 4 << 10
 )
+
+// ClipReason shortens a reason to MaxReasonBytes, so that a record with it can be stored.
+func ClipReason(reason string) string { return text.Clip(reason, MaxReasonBytes) }
 
 // MaxEntries is how many entries of each class the history keeps.
 const MaxEntries = 5000

@@ -148,7 +148,7 @@ func (f *Fencer) Needed() bool {
 func (f *Fencer) Run(ctx context.Context) {
 	for {
 		var due <-chan time.Time
-		if wait, any := f.look(); any {
+		if wait, hasOrders := f.look(); hasOrders {
 			due = time.After(wait)
 		}
 		select {
@@ -162,7 +162,7 @@ func (f *Fencer) Run(ctx context.Context) {
 
 // look fences the clusters whose lease has expired. It does so again each time, in case somebody has
 // connected them. It returns when to look next, if there are any orders.
-func (f *Fencer) look() (wait time.Duration, any bool) {
+func (f *Fencer) look() (wait time.Duration, hasOrders bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	wait = lookEvery
