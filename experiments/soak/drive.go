@@ -28,6 +28,7 @@ const (
 // settings determine a slice, together with the times between faults.
 type settings struct {
 	Seed         uint64
+	Rate         int // messages per second from each guest, on each wire
 	Every, Lease time.Duration
 }
 
@@ -122,7 +123,7 @@ func (s *slice) drive(ctx context.Context, o options, note func(string, ...any))
 		return err
 	}
 	defer func() { err = errors.Join(err, lab.End()) }()
-	app := guests.Cluster{Count: guestCount, Work: guests.RunCanary, Canary: guests.Canary{Rate: 20, SizeBytes: 200, Length: 7 * 24 * time.Hour, Wires: guests.AllWires}}
+	app := guests.Cluster{Count: guestCount, Work: guests.RunCanary, Canary: guests.Canary{Rate: o.Rate, SizeBytes: 200, Length: 7 * 24 * time.Hour, Wires: guests.AllWires}}
 	if err := lab.BringGuests(ctx, name, o.guestDir, guests.MinMemoryMiB, app, labrun.Sends); err != nil {
 		return err
 	}

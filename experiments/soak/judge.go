@@ -23,6 +23,7 @@ type verdict struct {
 	Commit      string   `json:"commit"`
 	Seed        uint64   `json:"seed"`
 	EveryS      float64  `json:"every_s"`
+	Rate        int      `json:"rate"`
 	Minutes     float64  `json:"minutes"`
 	Checkpoints int      `json:"checkpoints"`
 	Faults      int      `json:"faults"`
@@ -38,7 +39,7 @@ func (v *verdict) find(format string, args ...any) {
 
 // judge knows nothing but the record.
 func judge(s slice) verdict {
-	v := verdict{Commit: s.Commit, Seed: s.Seed, EveryS: s.Every.Seconds(), Minutes: s.Ended.Sub(s.Begun).Minutes(), Faults: len(s.Strikes), Findings: []string{}}
+	v := verdict{Commit: s.Commit, Seed: s.Seed, EveryS: s.Every.Seconds(), Rate: s.Rate, Minutes: s.Ended.Sub(s.Begun).Minutes(), Faults: len(s.Strikes), Findings: []string{}}
 	if s.Stuck != "" {
 		v.find("stuck: %s", s.Stuck)
 	}

@@ -41,6 +41,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.DurationVar(&o.Every, "every", 30*time.Second, "`time` between checkpoints")
 	fs.DurationVar(&o.between, "between", 3*time.Minute, "mean `time` between faults")
 	fs.DurationVar(&o.Lease, "lease", 10*time.Second, "`time` until a silent node is lost")
+	fs.IntVar(&o.Rate, "rate", 20, "messages per second from each guest, on each wire")
 	fs.Uint64Var(&o.Seed, "seed", rand.Uint64N(1e6), "selects the faults and the pauses between them")
 	fs.StringVar(&o.log, "log", "", "`file` to which the slice is added; all slices in it are judged")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
@@ -51,6 +52,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		if o.length < 0 || o.length == 0 && o.log == "" || min(o.Every, o.between, o.Lease) < time.Second {
 			return errors.New("-for must be positive, or 0 with -log; the other times must be at least 1s")
+		}
+		if o.Rate < 1 {
+			return errors.New("-rate must be positive")
 		}
 		return nil
 	})
