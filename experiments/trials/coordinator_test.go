@@ -109,7 +109,7 @@ func (r *rig) coordinatorsKilled() int {
 	if err != nil {
 		r.Fatal(err)
 	}
-	return bytes.Count(log, []byte("coordinator was killed"))
+	return bytes.Count(log, []byte("was killed, starting it again: daemon=coordinator"))
 }
 
 // replaceLab kills the lab and its guests, and starts a lab with this many nodes in its directory.

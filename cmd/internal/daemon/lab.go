@@ -15,7 +15,7 @@ import (
 // givenLabSizes returns an error if a size on the command line is 0. lab.Config cannot detect
 // this, because there 0 stands for the default.
 func givenLabSizes(cmd *cobra.Command) error {
-	for _, name := range []string{"nodes", "node-memory", "node-capture"} {
+	for _, name := range []string{"nodes", "coordinators", "node-memory", "node-capture"} {
 		if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "0" {
 			return app.Usagef("--%s 0: want at least 1", name)
 		}
@@ -42,7 +42,10 @@ FERMATA_LAB=DIR.
 
 --bridge creates a bridge with the given name on every node and connects these
 bridges to one network. A specification can use it as an uplink or a bridge.
---encrypt creates DIR/repository.key if it does not exist.`,
+--encrypt creates DIR/repository.key if it does not exist.
+
+With several coordinators, the lab runs three etcd members, for which it needs
+the program etcd. A silent leader is then replaced after half of --lease.`,
 		Example: `  fermata lab --dir /tmp/lab --nodes 3
   FERMATA_LAB=/tmp/lab fermata node list`,
 		Args: cobra.NoArgs,
@@ -72,6 +75,7 @@ bridges to one network. A specification can use it as an uplink or a bridge.
 	f := cmd.Flags()
 	f.StringVar(&cfg.Dir, "dir", "", "`directory` of the lab (required)")
 	f.IntVar(&cfg.Nodes, "nodes", 2, "number of nodes")
+	f.IntVar(&cfg.Coordinators, "coordinators", 1, "number of coordinators")
 	f.StringVar(&cfg.Repository, "repository", "", "`path` of the repository (default DIR/repository)")
 	f.StringSliceVar(&cfg.Etcd, "etcd", nil, "use an external etcd at these `endpoints`")
 	f.StringSliceVar(&cfg.Bridges, "bridge", nil, "`names` of bridges to create on every node")

@@ -1,5 +1,5 @@
-// Package lab runs a complete Fermata installation on one machine: an etcd, a
-// coordinator and several nodes, each in its own network namespace. It writes the
+// Package lab runs a complete Fermata installation on one machine: an etcd,
+// coordinators and several nodes, each in its own network namespace. It writes the
 // configuration files that an operator would write, and runs the usual daemons with
 // them.
 //
@@ -12,8 +12,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -27,15 +29,14 @@ import (
 	"fermata/imageio/seal"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
-	"fermata/protocol/wait"
 	"fermata/vmm/qemu"
 )
 
-// restartDelay is the time before a daemon that ended is started again.
-const restartDelay = time.Second
-
-// maxNodes is limited by the addresses of the underlay.
-const maxNodes = 100
+// These limits come from the addresses of the underlay.
+const (
+	maxNodes        = 100
+	maxCoordinators = 9
+)
 
 // Config says what the lab runs. The zero value of an optional field selects the default in
 // its comment.
@@ -45,11 +46,15 @@ type Config struct {
 	Repository string   // default: below Dir
 	Etcd       []string // endpoints of an external etcd; default: an embedded etcd
 
+	// Coordinators is 1 by default. Several cannot share an embedded etcd, so the lab then runs three
+	// members with the program etcd, unless Etcd is given.
+	Coordinators int
+
 	// Bridges names the bridges to create on every node. Bridges of the same name are
 	// connected to one network. Specifications can use them as uplinks and bridges.
 	Bridges []string
 
-	Lease time.Duration // of each node; default: that of the coordinator
+	Lease time.Duration // of each node, and twice that of the leader; default: those of the coordinator
 
 	FabricPlaintext bool // connect the nodes without TLS
 	NoPacing        bool // store checkpoints without yielding to guests
@@ -75,6 +80,9 @@ type Config struct {
 func (c *Config) applyDefaults() error {
 	if c.Nodes == 0 {
 		c.Nodes = 2
+	}
+	if c.Coordinators == 0 {
+		c.Coordinators = 1
 	}
 	if c.LogLevel == "" {
 		c.LogLevel = "info"
@@ -111,6 +119,12 @@ func (c *Config) Validate() error {
 	var errs []error
 	if c.Nodes < 1 || c.Nodes > maxNodes {
 		errs = append(errs, fmt.Errorf("--nodes %d: want 1 to %d", c.Nodes, maxNodes))
+	}
+	if c.Coordinators < 1 || c.Coordinators > maxCoordinators {
+		errs = append(errs, fmt.Errorf("--coordinators %d: want 1 to %d", c.Coordinators, maxCoordinators))
+	}
+	if _, err := exec.LookPath(etcdProgram); err != nil && c.runsEtcd() {
+		errs = append(errs, fmt.Errorf("--coordinators %d: %w; install etcd-server, or give --etcd", c.Coordinators, err))
 	}
 	for i, b := range c.Bridges {
 		if b == "" || len(b) > 15 || strings.ContainsAny(b, "/ ") || slices.Contains(c.Bridges[:i], b) {
@@ -153,10 +167,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	l := &lab{cfg: cfg, layout: layout{cfg.Dir}}
-	for _, dir := range []string{cfg.Dir, l.layout.coordinator()} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("create lab directory: %w", err)
-		}
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return fmt.Errorf("create lab directory: %w", err)
 	}
 	lock, err := l.layout.lock()
 	if err != nil {
@@ -185,13 +197,14 @@ func Run(ctx context.Context, cfg Config) (err error) {
 
 // endEarlier ends the daemons that a killed lab left behind in this directory.
 func (l *lab) endEarlier() error {
-	dirs, err := filepath.Glob(l.layout.node("*"))
-	if err != nil {
-		return err
-	}
-	errs := []error{endEarlier(filepath.Join(l.layout.coordinator(), "coordinator.pid"), l.layout.coordinator())}
-	for _, dir := range dirs {
-		errs = append(errs, endEarlier(filepath.Join(dir, "agent.pid"), dir))
+	var errs []error
+	for _, pattern := range []string{"coordinator*/coordinator.pid", "nodes/*/agent.pid", "etcd-members/*/etcd.pid"} {
+		files, err := fs.Glob(os.DirFS(l.cfg.Dir), pattern)
+		errs = append(errs, err)
+		for _, file := range files {
+			file = filepath.Join(l.cfg.Dir, file)
+			errs = append(errs, endEarlier(file, filepath.Dir(file)))
+		}
 	}
 	return errors.Join(errs...)
 }
@@ -264,49 +277,6 @@ func (l *lab) repositoryKey() (*seal.Key, error) {
 	return &key, nil
 }
 
-// coordinatorSettings holds the settings that the lab writes to the coordinator's
-// configuration file.
-type coordinatorSettings struct {
-	Listen      []string      `yaml:"listen"`
-	Repository  string        `yaml:"repository"`
-	KeyFile     string        `yaml:"repository_key_file,omitempty"`
-	Certificate string        `yaml:"certificate"`
-	Key         string        `yaml:"key"`
-	CA          string        `yaml:"ca"`
-	Etcd        etcdSettings  `yaml:"etcd"`
-	Lease       time.Duration `yaml:"node_lease_ttl,omitempty"`
-}
-
-type etcdSettings struct {
-	Endpoints []string `yaml:"endpoints,omitempty"`
-	Embedded  string   `yaml:"embedded,omitempty"`
-}
-
-func (l *lab) startCoordinator() (*daemon, error) {
-	certs := filepath.Join(l.layout.certs(), "coordinator")
-	s := coordinatorSettings{
-		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Lease: l.cfg.Lease,
-		Listen: []string{
-			"unix:" + l.layout.socket(),
-			net.JoinHostPort(hubAddress().String(), strconv.Itoa(portCoordinator)),
-		},
-		Certificate: certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
-	}
-	if len(l.cfg.Etcd) > 0 {
-		s.Etcd.Endpoints = l.cfg.Etcd
-	} else {
-		s.Etcd.Embedded = l.layout.etcd()
-	}
-	dir := l.layout.coordinator()
-	config := filepath.Join(dir, "coordinator.yaml")
-	if err := writeSettings(config, s); err != nil {
-		return nil, err
-	}
-	return start("coordinator", nil, l.cfg.Exe,
-		[]string{"coordinator", "--config", config, "--log-level", l.cfg.LogLevel},
-		filepath.Join(dir, "coordinator.log"), filepath.Join(dir, "coordinator.pid"))
-}
-
 // agentSettings holds the settings that the lab writes to an agent's configuration file.
 type agentSettings struct {
 	Name         string   `yaml:"name"`
@@ -335,9 +305,8 @@ type agentSettings struct {
 	AllowedPaths []string `yaml:"allowed_paths"`
 }
 
-func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
+func (l *lab) startAgent(name string, n host) (*daemon, error) {
 	dir, certs := l.layout.node(name), filepath.Join(l.layout.certs(), name)
-	address := func(ip net.IP, port int) string { return net.JoinHostPort(ip.String(), strconv.Itoa(port)) }
 	config := filepath.Join(dir, "agent.yaml")
 	bridges := map[string]string{}
 	for _, b := range l.cfg.Bridges {
@@ -346,7 +315,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 	err := writeSettings(config, agentSettings{
 		Name: name, StateDir: filepath.Join(dir, "state"), MemoryDir: filepath.Join(l.layout.memory(), name),
 		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Listen: address(n.addr, portAgent), FabricListen: address(n.addr, portFabric),
-		Coordinators: []string{address(hubAddress(), portCoordinator)},
+		Coordinators: l.coordinatorAddresses(),
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
 		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences, LazyMiBPerS: l.cfg.LazyMiBPerS,
@@ -363,94 +332,7 @@ func (l *lab) startAgent(name string, n nodeNet) (*daemon, error) {
 		filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
 }
 
-// supervise runs the coordinator and the agents, and restarts them when they die. When ctx
-// ends, it stops them all, the coordinator last. A coordinator that exits by itself cannot
-// serve, so supervise then stops the whole lab.
-func (l *lab) supervise(ctx context.Context) (err error) {
-	coordinator, err := l.startCoordinator()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	leading := make(chan error, 1)
-	outlast, stop := context.WithCancel(context.WithoutCancel(ctx))
-	go func() {
-		defer cancel()
-		leading <- l.keepCoordinator(outlast, coordinator)
-	}()
-	defer func() {
-		stop()
-		err = errors.Join(err, <-leading)
-	}()
-	defer cancel()
-	ended := make(chan error, l.cfg.Nodes)
-	running := 0
-	var errs []error
-	for i := range l.cfg.Nodes {
-		n, err := l.net.addNode(i)
-		for j := 0; err == nil && j < len(l.cfg.Bridges); j++ {
-			err = l.net.addBridge(i, l.cfg.Nodes, j, l.cfg.Bridges[j])
-		}
-		if err != nil {
-			errs = append(errs, err)
-			cancel()
-			break
-		}
-		running++
-		go func() { ended <- l.keepAgent(ctx, nodeName(i), n) }()
-	}
-	if ctx.Err() == nil && l.cfg.Ready != nil {
-		l.cfg.Ready(l.layout.socket())
-	}
-	<-ctx.Done()
-	for range running {
-		errs = append(errs, <-ended)
-	}
-	return errors.Join(errs...)
-}
-
-// keepCoordinator runs the coordinator until ctx ends. It starts a killed coordinator again,
-// as systemd would.
-func (l *lab) keepCoordinator(ctx context.Context, p *daemon) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return p.stop()
-		case <-p.done:
-		}
-		if !p.killed() {
-			return fmt.Errorf("the coordinator ended: %w (see %s)", p.err, filepath.Join(l.layout.coordinator(), "coordinator.log"))
-		}
-		l.cfg.Logger.Warn("coordinator was killed, starting it again", "reason", p.err)
-		if wait.For(ctx, restartDelay) != nil {
-			return nil
-		}
-		var err error
-		if p, err = l.startCoordinator(); err != nil {
-			return err
-		}
-	}
-}
-
-// keepAgent runs a node's agent until ctx ends. It starts an agent that dies again, as systemd
-// would. The guests keep running in the meantime.
-func (l *lab) keepAgent(ctx context.Context, name string, n nodeNet) error {
-	for {
-		p, err := l.startAgent(name, n)
-		if err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return p.stop()
-		case <-p.done:
-			l.cfg.Logger.Warn("agent ended, starting it again", "node", name, "reason", p.err)
-		}
-		if wait.For(ctx, restartDelay) != nil {
-			return nil
-		}
-	}
-}
+func address(ip net.IP, port int) string { return net.JoinHostPort(ip.String(), strconv.Itoa(port)) }
 
 func writeSettings(path string, settings any) error {
 	b, err := yaml.Marshal(settings)

@@ -17,12 +17,13 @@ const (
 	portCoordinator = 7410
 	portAgent       = 7420
 	portFabric      = 7421
+	portEtcd        = 7430 // of the first member; the others have the next ports
+	portEtcdPeer    = 7440 // likewise
 )
 
 // layout returns the paths of a lab's files. dir is the lab's directory.
 type layout struct{ dir string }
 
-func (l layout) socket() string     { return filepath.Join(l.dir, "coordinator.sock") }
 func (l layout) certs() string      { return filepath.Join(l.dir, "certs") }
 func (l layout) etcd() string       { return filepath.Join(l.dir, "etcd") }
 func (l layout) repository() string { return filepath.Join(l.dir, "repository") }
@@ -42,9 +43,22 @@ func RepositoryKeyFile(dir string) string {
 
 func (l layout) repositoryKey() string { return filepath.Join(l.dir, "repository.key") }
 
-// node returns the directory of a node, and coordinator that of the coordinator.
+// node returns the directory of a node.
 func (l layout) node(name string) string { return filepath.Join(l.dir, "nodes", name) }
-func (l layout) coordinator() string     { return filepath.Join(l.dir, "coordinator") }
+
+// coordinator returns the directory of coordinator i, counted from 0, and socket the path at which it listens.
+func (l layout) coordinator(i int) string {
+	if i == 0 {
+		return filepath.Join(l.dir, "coordinator")
+	}
+	return filepath.Join(l.dir, fmt.Sprint("coordinator", i+1))
+}
+
+func (l layout) socket(i int) string { return l.coordinator(i) + ".sock" }
+
+func (l layout) etcdMember(i int) string {
+	return filepath.Join(l.dir, "etcd-members", fmt.Sprint("e", i+1))
+}
 
 // memory returns the directory for the guest memory of all nodes. It is outside dir, because
 // guest memory must be on a tmpfs.
@@ -62,7 +76,7 @@ const maxSocketPath = 107
 
 // check returns an error if the paths of the sockets in the lab's directory are too long.
 func (l layout) check() error {
-	for _, path := range []string{l.socket(), filepath.Join(l.etcd(), "etcd.sock")} {
+	for _, path := range []string{l.socket(maxCoordinators - 1), filepath.Join(l.etcd(), "etcd.sock")} {
 		if len(path) > maxSocketPath {
 			return fmt.Errorf("lab directory %s is too deep: socket path of %d bytes, at most %d", l.dir, len(path), maxSocketPath)
 		}

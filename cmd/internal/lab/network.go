@@ -23,16 +23,16 @@ const bridgeName = "underlay"
 // An underlay must not be used concurrently.
 type underlay struct {
 	bridge *netlink.Bridge
-	nodes  []nodeNet
+	hosts  []host
 }
 
-// nodeNet is the namespace of one node and its address on the underlay.
-type nodeNet struct {
+// host is the namespace of a node or a coordinator, and its address on the underlay.
+type host struct {
 	ns   netns.NsHandle
 	addr net.IP
 }
 
-// hubAddress returns the underlay address of the lab itself, where the coordinator listens.
+// hubAddress returns the underlay address of the lab itself, where a single coordinator or etcd listens.
 func hubAddress() net.IP { return net.IPv4(10, 99, 0, 1) }
 
 // newUnderlay creates the bridge in the current namespace, which must be the lab's own.
@@ -70,17 +70,19 @@ const (
 	vxlanPort = 4789 // RFC 7348
 )
 
+// nodeAddress returns the address of node i, counted from 0, and headAddress that of one of several coordinators.
 func nodeAddress(i int) net.IP { return net.IPv4(10, 99, 0, byte(11+i)) }
+func headAddress(i int) net.IP { return net.IPv4(10, 99, 0, byte(2+i)) }
 
-// addBridge creates a bridge on node i, and connects it by VXLAN to the bridges of the same
+// addBridge creates a bridge on a node, and connects it by VXLAN to the bridges of the same
 // name on the other nodes. index is the bridge's position in Config.Bridges.
-func (u *underlay) addBridge(i, nodes, index int, name string) (err error) {
+func addBridge(node host, nodes, index int, name string) (err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("create bridge %s on node %d: %w", name, i+1, err)
+			err = fmt.Errorf("create bridge %s at %s: %w", name, node.addr, err)
 		}
 	}()
-	h, err := netlink.NewHandleAt(u.nodes[i].ns)
+	h, err := netlink.NewHandleAt(node.ns)
 	if err != nil {
 		return err
 	}
@@ -91,13 +93,13 @@ func (u *underlay) addBridge(i, nodes, index int, name string) (err error) {
 	}
 	tunnel := &netlink.Vxlan{
 		LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprintf("vxlan%d", index), MasterIndex: bridge.Index, MTU: 1500},
-		VxlanId:   firstVNI + index, SrcAddr: nodeAddress(i), Port: vxlanPort, Learning: true,
+		VxlanId:   firstVNI + index, SrcAddr: node.addr, Port: vxlanPort, Learning: true,
 	}
 	if err := h.LinkAdd(tunnel); err != nil {
 		return err
 	}
 	for other := range nodes {
-		if other == i {
+		if nodeAddress(other).Equal(node.addr) {
 			continue
 		}
 		// Send broadcasts to each of the other nodes, instead of to a multicast group as in
@@ -112,61 +114,60 @@ func (u *underlay) addBridge(i, nodes, index int, name string) (err error) {
 	return errors.Join(h.LinkSetUp(tunnel), h.LinkSetUp(bridge))
 }
 
-// addNode creates the namespace of node i, counted from 0, and connects it to the bridge.
-func (u *underlay) addNode(i int) (_ nodeNet, err error) {
-	ip := nodeAddress(i)
+// addHost creates a namespace and connects it to the bridge. hubEnd is the name of the cable's end at the bridge.
+func (u *underlay) addHost(hubEnd string, ip net.IP) (_ host, err error) {
 	ns, err := newNamespace()
 	if err != nil {
-		return nodeNet{}, err
+		return host{}, err
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, ns.Close())
 		}
 	}()
-	hubEnd, nodeEnd := fmt.Sprintf("node%d", i+1), "eth0"
+	const nodeEnd = "eth0"
 	veth := &netlink.Veth{
 		LinkAttrs:     netlink.LinkAttrs{Name: hubEnd, MasterIndex: u.bridge.Index, MTU: underlayMTU},
 		PeerName:      nodeEnd,
 		PeerNamespace: netlink.NsFd(int(ns)),
 	}
 	if err := netlink.LinkAdd(veth); err != nil {
-		return nodeNet{}, fmt.Errorf("add veth %s: %w", hubEnd, err)
+		return host{}, fmt.Errorf("add veth %s: %w", hubEnd, err)
 	}
 	if err := netlink.LinkSetUp(veth); err != nil {
-		return nodeNet{}, fmt.Errorf("bring up %s: %w", hubEnd, err)
+		return host{}, fmt.Errorf("bring up %s: %w", hubEnd, err)
 	}
 	h, err := netlink.NewHandleAt(ns)
 	if err != nil {
-		return nodeNet{}, fmt.Errorf("open the namespace of node %d: %w", i+1, err)
+		return host{}, fmt.Errorf("open the namespace of %s: %w", hubEnd, err)
 	}
 	defer h.Close()
 	for _, name := range []string{"lo", nodeEnd} {
 		link, err := h.LinkByName(name)
 		if err != nil {
-			return nodeNet{}, fmt.Errorf("find %s of node %d: %w", name, i+1, err)
+			return host{}, fmt.Errorf("find %s of %s: %w", name, hubEnd, err)
 		}
 		if name == nodeEnd {
 			if err := h.AddrAdd(link, addrOf(ip)); err != nil {
-				return nodeNet{}, fmt.Errorf("set the address of node %d: %w", i+1, err)
+				return host{}, fmt.Errorf("set the address of %s: %w", hubEnd, err)
 			}
 			if err := h.LinkSetMTU(link, underlayMTU); err != nil {
-				return nodeNet{}, fmt.Errorf("set the MTU of node %d: %w", i+1, err)
+				return host{}, fmt.Errorf("set the MTU of %s: %w", hubEnd, err)
 			}
 		}
 		if err := h.LinkSetUp(link); err != nil {
-			return nodeNet{}, fmt.Errorf("bring up %s of node %d: %w", name, i+1, err)
+			return host{}, fmt.Errorf("bring up %s of %s: %w", name, hubEnd, err)
 		}
 	}
-	n := nodeNet{ns: ns, addr: ip}
-	u.nodes = append(u.nodes, n)
+	n := host{ns: ns, addr: ip}
+	u.hosts = append(u.hosts, n)
 	return n, nil
 }
 
 // Close closes the handles of the namespaces, which exist until their last process ends.
 func (u *underlay) Close() error {
 	var errs []error
-	for _, n := range u.nodes {
+	for _, n := range u.hosts {
 		errs = append(errs, n.ns.Close())
 	}
 	return errors.Join(errs...)

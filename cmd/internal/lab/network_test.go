@@ -32,15 +32,15 @@ func TestUnderlay_NodesReachEachOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer u.Close()
-	a, err := u.addNode(0)
+	a, err := u.addHost("node1", nodeAddress(0))
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := u.addNode(1)
+	b, err := u.addHost("node2", nodeAddress(1))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []nodeNet{a, b} {
+	for _, want := range []host{a, b} {
 		cmd := exec.Command("ip", "-4", "-o", "addr", "show", "eth0")
 		var out strings.Builder
 		cmd.Stdout = &out

@@ -23,6 +23,7 @@ const stopBudget = 25 * time.Second
 // daemon is a daemon that the lab has started.
 type daemon struct {
 	name string
+	log  string // path of its output
 	cmd  *exec.Cmd
 	done chan struct{} // closed when it has ended
 	err  error         // why it ended; set before done is closed
@@ -49,7 +50,7 @@ func start(name string, ns *netns.NsHandle, exe string, args []string, logPath, 
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	p := &daemon{name: name, cmd: cmd, done: make(chan struct{})}
+	p := &daemon{name: name, log: logPath, cmd: cmd, done: make(chan struct{})}
 	go func() {
 		p.err = cmd.Wait()
 		close(p.done)

@@ -36,6 +36,8 @@ const ConfigDir = "/etc/fermata"
 const (
 	LabSocket = "coordinator.sock"
 	LabCerts  = "certs"
+
+	labOtherSockets = "coordinator[2-9].sock" // of a lab with several coordinators
 )
 
 // Names in a directory of certificates.
@@ -158,7 +160,12 @@ func labAddress(dir string) []string {
 	if dir == "" {
 		return nil
 	}
-	return []string{"unix:" + filepath.Join(dir, LabSocket)}
+	addresses := []string{"unix:" + filepath.Join(dir, LabSocket)}
+	others, _ := fs.Glob(os.DirFS(dir), labOtherSockets) // the pattern is well-formed
+	for _, name := range others {
+		addresses = append(addresses, "unix:"+filepath.Join(dir, name))
+	}
+	return addresses
 }
 
 func labCerts(dir string) string {

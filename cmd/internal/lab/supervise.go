@@ -1,0 +1,123 @@
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"fermata/protocol/wait"
+)
+
+// restartDelay is the time before a daemon that ended is started again.
+const restartDelay = time.Second
+
+// tier is a group of daemons that are stopped together.
+type tier struct {
+	starts []func() (*daemon, error)
+	// vital means that a daemon that exits by itself cannot serve, so that the whole lab stops. Otherwise it
+	// is started again, like one that was killed.
+	vital bool
+}
+
+// supervise runs the daemons until ctx ends. It then stops the agents, the coordinators and etcd, in this
+// order.
+func (l *lab) supervise(ctx context.Context) error {
+	tiers, err := l.connect()
+	if err != nil {
+		return err
+	}
+	ctx, fail := context.WithCancel(ctx)
+	defer fail()
+	return l.runTiers(ctx, fail, tiers)
+}
+
+// connect creates the hosts on the lab's network, and returns their daemons. Each tier needs the one before.
+func (l *lab) connect() ([]tier, error) {
+	etcd, coordinators, agents := tier{vital: true}, tier{vital: true}, tier{}
+	for i := 0; l.cfg.runsEtcd() && i < etcdMembers; i++ {
+		etcd.starts = append(etcd.starts, func() (*daemon, error) { return l.startEtcd(i) })
+	}
+	for i := range l.cfg.Coordinators {
+		var ns *netns.NsHandle
+		if l.cfg.Coordinators > 1 {
+			h, err := l.net.addHost(fmt.Sprint("head", i+1), headAddress(i))
+			if err != nil {
+				return nil, err
+			}
+			ns = &h.ns
+		}
+		coordinators.starts = append(coordinators.starts, func() (*daemon, error) { return l.startCoordinator(i, ns) })
+	}
+	for i := range l.cfg.Nodes {
+		h, err := l.net.addHost(fmt.Sprint("node", i+1), nodeAddress(i))
+		for j := 0; err == nil && j < len(l.cfg.Bridges); j++ {
+			err = addBridge(h, l.cfg.Nodes, j, l.cfg.Bridges[j])
+		}
+		if err != nil {
+			return nil, err
+		}
+		agents.starts = append(agents.starts, func() (*daemon, error) { return l.startAgent(nodeName(i), h) })
+	}
+	return []tier{etcd, coordinators, agents}, nil
+}
+
+// runTiers runs the first tier for as long as the others run, and the last one until ctx ends. fail ends ctx.
+func (l *lab) runTiers(ctx context.Context, fail func(), tiers []tier) error {
+	if len(tiers) == 0 {
+		if ctx.Err() == nil && l.cfg.Ready != nil {
+			l.cfg.Ready(l.layout.socket(0))
+		}
+		<-ctx.Done()
+		return nil
+	}
+	t := tiers[0]
+	needed, stop := context.WithCancel(context.WithoutCancel(ctx))
+	ended := make(chan error, len(t.starts))
+	for _, start := range t.starts {
+		first, err := start()
+		go func() {
+			if err == nil {
+				err = l.keep(needed, first, start, t.vital)
+			}
+			if err != nil {
+				fail()
+			}
+			ended <- err
+		}()
+	}
+	errs := []error{l.runTiers(ctx, fail, tiers[1:])}
+	stop()
+	for range t.starts {
+		errs = append(errs, <-ended)
+	}
+	return errors.Join(errs...)
+}
+
+// keep runs a daemon until ctx ends. It starts one that has died again, as systemd would. Guests keep running
+// in the meantime.
+func (l *lab) keep(ctx context.Context, p *daemon, start func() (*daemon, error), vital bool) (err error) {
+	for {
+		select {
+		case <-ctx.Done():
+			return p.stop()
+		case <-p.done:
+		}
+		switch {
+		case p.killed():
+			l.cfg.Logger.Warn("daemon was killed, starting it again", "daemon", p.name, "reason", p.err)
+		case vital:
+			return fmt.Errorf("the %s ended: %w (see %s)", p.name, p.err, p.log)
+		default:
+			l.cfg.Logger.Warn("daemon ended, starting it again", "daemon", p.name, "reason", p.err)
+		}
+		if wait.For(ctx, restartDelay) != nil {
+			return nil
+		}
+		if p, err = start(); err != nil {
+			return err
+		}
+	}
+}
