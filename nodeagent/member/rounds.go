@@ -12,6 +12,8 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/vmm"
+	"fermata/vmm/uffd"
 )
 
 const (
@@ -194,10 +196,26 @@ func (r *Rounds) Fence(ctx context.Context, t round.Token) error {
 // class, so that the coordinator can distinguish a full disk from a slow guest.
 func (r *Rounds) failed(e round.Epoch, step round.Step, err error) {
 	r.node.Host.Log.Warn("step failed", "cluster", r.cluster.Name, "epoch", e, "step", step, "error", err)
+	class := fault.ClassOf(err)
+	if class == fault.Internal && r.lostGuest(err) {
+		class = fault.Aborted // a guest has died, which is no defect of the agent
+	}
 	r.post(func(m *round.Member) {
-		r.classify(e, fault.ClassOf(err))
+		r.classify(e, class)
 		m.StepFailed(e, step, err.Error())
 	})
+}
+
+// lostGuest reports whether the process of a guest has ended. err may say so a moment before the kernel does.
+func (r *Rounds) lostGuest(err error) bool {
+	for _, g := range r.cluster.Guests() {
+		select {
+		case <-g.Machine.Exited():
+			return true
+		default:
+		}
+	}
+	return errors.Is(err, vmm.ErrGone) || errors.Is(err, uffd.ErrGone)
 }
 
 // classify records the class of a round's first failure.
