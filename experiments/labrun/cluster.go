@@ -13,16 +13,15 @@ import (
 
 const bootBudget = 10 * time.Minute
 
-// BringGuests creates and starts a cluster of the guests that app describes. Each has
-// memoryMiB of memory, and one card on a common network. BringGuests returns when working
-// has returned true for the console of every guest. guestDir contains the guests' image.
-func (s *Scratch) BringGuests(ctx context.Context, clusterName, guestDir string, memoryMiB int, app guests.Cluster, working func(console []byte) bool) error {
+// Spec returns the specification of a cluster of the guests that app describes. Each has memoryMiB of
+// memory, and one card on a common network. guestDir contains the guests' image.
+func Spec(clusterName, guestDir string, memoryMiB int, app guests.Cluster) (string, error) {
 	guestDir, err := filepath.Abs(guestDir)
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := app.Validate(); err != nil {
-		return fmt.Errorf("describe guests: %w", err)
+		return "", fmt.Errorf("describe guests: %w", err)
 	}
 	kernel, initrd := guests.ImageFiles(guestDir)
 	var b strings.Builder
@@ -31,7 +30,17 @@ func (s *Scratch) BringGuests(ctx context.Context, clusterName, guestDir string,
 	for i := 1; i <= app.Count; i++ {
 		fmt.Fprintf(&b, "  - name: %s\n    cmdline: %q\n", guests.Name(i), app.Cmdline(i))
 	}
-	if err := s.Bring(ctx, clusterName, b.String()); err != nil {
+	return b.String(), nil
+}
+
+// BringGuests creates and starts the cluster of Spec, with more lines at the end of its specification. It
+// returns when working has returned true for the console of every guest.
+func (s *Scratch) BringGuests(ctx context.Context, clusterName, guestDir string, memoryMiB int, app guests.Cluster, working func(console []byte) bool, more ...string) error {
+	spec, err := Spec(clusterName, guestDir, memoryMiB, app)
+	if err != nil {
+		return err
+	}
+	if err := s.Bring(ctx, clusterName, spec+strings.Join(more, "\n")); err != nil {
 		return err
 	}
 	consoles := Consoles{Lab: s.Lab, Cluster: clusterName, Count: app.Count}

@@ -276,7 +276,7 @@ func (l *Lab) kill() error {
 		}
 		gone := true
 		for _, p := range processes {
-			if p.Name() == filepath.Base(l.Fermata) || p.Name() == result.QEMU {
+			if p.Name() == filepath.Base(l.Fermata) || p.Name() == result.QEMU || p.Name() == "etcd" {
 				gone = false
 				_ = syscall.Kill(p.PID, syscall.SIGKILL) // the next look shows whether it has ended
 			}
@@ -344,7 +344,8 @@ const tailBytes = 6 << 10
 func (l *Lab) Logs() string {
 	var b strings.Builder
 	files, _ := filepath.Glob(filepath.Join(l.Dir, "nodes", "*", "agent.log"))
-	for _, f := range append(files, filepath.Join(l.Dir, "coordinator", "coordinator.log"), l.log()) {
+	coordinators, _ := filepath.Glob(filepath.Join(l.Dir, "coordinator*", "coordinator.log"))
+	for _, f := range slices.Concat(files, coordinators, []string{l.log()}) {
 		fmt.Fprintf(&b, "%s:\n%s\n", f, tail(f))
 	}
 	return b.String()

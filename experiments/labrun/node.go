@@ -24,11 +24,7 @@ func (l *Lab) Plug(ctx context.Context, node string, in bool) error {
 	if in {
 		state = "up"
 	}
-	pid, err := l.CoordinatorPID() // it runs in the namespace with the other end of the cable
-	if err != nil {
-		return err
-	}
-	out, err := exec.CommandContext(ctx, "nsenter", "-t", strconv.Itoa(pid), "-n", "ip", "link", "set", cable, state).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "nsenter", "-t", strconv.Itoa(l.PID()), "-n", "ip", "link", "set", cable, state).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("set %s %s: %w: %s", cable, state, err, strings.TrimSpace(string(out)))
 	}

@@ -16,7 +16,6 @@ import (
 	"syscall"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 
 	"fermata/experiments/guests"
 )
@@ -70,20 +69,11 @@ func (l *Lab) StartOutsider(node, bridge, guestDir string, index int, app guests
 
 // addAddress adds an address to a device in the network namespace of a process.
 func addAddress(pid int, device string, address *net.IPNet) error {
-	ns, err := netns.GetFromPid(pid)
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-	h, err := netlink.NewHandleAt(ns)
+	h, link, err := openDevice(pid, device)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	link, err := h.LinkByName(device)
-	if err != nil {
-		return err
-	}
 	return h.AddrAdd(link, &netlink.Addr{IPNet: address})
 }
 

@@ -13,13 +13,15 @@ type command struct {
 	name    string
 	args    []string // arguments before the cluster's name
 	running bool     // the guests are running before the command
+	steps   []step
 }
 
 var commands = []command{
-	{"start", []string{"cluster", "start"}, false},
-	{"restart", []string{"restart"}, false},
-	{"rollback", []string{"rollback"}, true},
-	{"stop", []string{"cluster", "stop"}, true},
+	{"checkpoint", []string{"checkpoint"}, true, roundSteps},
+	{"rollback", []string{"rollback"}, true, raiseSteps},
+	{"restart", []string{"restart"}, false, raiseSteps},
+	{"start", []string{"cluster", "start"}, false, raiseSteps},
+	{"stop", []string{"cluster", "stop"}, true, stopSteps},
 }
 
 // step is a point in a command, named after the work that has just been done. A process that
@@ -27,26 +29,53 @@ var commands = []command{
 type step struct {
 	name  string
 	point failpoint.Point
-	node  bool // the process is the agent of the faulty node; otherwise, it is the leader
-	stop  bool // the command stop has this step, too
 }
 
-var steps = []step{
-	{"check-guests", failpoint.CoordinatorAfterCheck, false, false},
-	{"record", failpoint.CoordinatorAfterRecord, false, true},
-	{"destroy-guests", failpoint.CoordinatorAfterDestroy, false, true},
-	{"create-one-guest", failpoint.AgentAfterCreate, true, false},
-	{"create-guests", failpoint.CoordinatorAfterCreate, false, false},
-	{"release-begins", failpoint.AgentBeforeRelease, true, false},
-	{"release-guests", failpoint.CoordinatorAfterRelease, false, false},
-	{"end", failpoint.CoordinatorBeforeEnd, false, true},
+// onNode reports whether the agent of the faulty node reaches the step. Otherwise, the leader does.
+func (s step) onNode() bool { return strings.HasPrefix(string(s.point), "nodeagent/") }
+
+var roundSteps = []step{
+	{"store", failpoint.CoordinatorAfterStore},
+	{"prepare", failpoint.AgentAfterPrepare},
+	{"all-prepared", failpoint.CoordinatorAfterPrepare},
+	{"gate", failpoint.AgentAfterGate},
+	{"drain", failpoint.AgentAfterDrain},
+	{"stop", failpoint.AgentAfterStop},
+	{"save-devices", failpoint.AgentAfterSaveDevices},
+	{"save-memory", failpoint.AgentAfterSaveMemory},
+	{"resume", failpoint.AgentAfterResume},
+	{"mark", failpoint.AgentAfterMark},
+	{"close-channels", failpoint.AgentAfterCloseChannels},
+	{"record-channels", failpoint.AgentAfterRecordChannels},
+	{"all-cut", failpoint.CoordinatorAfterCut},
+	{"persist", failpoint.AgentAfterPersist},
+	{"all-persisted", failpoint.CoordinatorAfterPersist},
+	{"commit", failpoint.CoordinatorAfterCommit},
+	{"finish", failpoint.AgentAfterFinish},
+}
+
+var raiseSteps = []step{
+	{"check-guests", failpoint.CoordinatorAfterCheck},
+	{"record", failpoint.CoordinatorAfterRecord},
+	{"destroy-guests", failpoint.CoordinatorAfterDestroy},
+	{"create-one-guest", failpoint.AgentAfterCreate},
+	{"create-guests", failpoint.CoordinatorAfterCreate},
+	{"release-begins", failpoint.AgentBeforeRelease},
+	{"release-guests", failpoint.CoordinatorAfterRelease},
+	{"end", failpoint.CoordinatorBeforeEnd},
+}
+
+var stopSteps = []step{
+	{"record", failpoint.CoordinatorAfterRecord},
+	{"destroy-guests", failpoint.CoordinatorAfterDestroy},
+	{"end", failpoint.CoordinatorBeforeEnd},
 }
 
 // cell is one combination of command, step and fault.
 type cell struct {
 	command command
 	step    step
-	fault   fault
+	fault   trouble
 }
 
 func (c cell) String() string {
@@ -55,24 +84,31 @@ func (c cell) String() string {
 
 // quickCells lists the cells for --quick. They contain each command and each fault at least once.
 var quickCells = []string{
+	"checkpoint / prepare / repository EIO",
+	"checkpoint / gate / etcd member lost",
+	"checkpoint / stop / stop agent 5 s",
+	"checkpoint / resume / agent cut from agents",
+	"checkpoint / mark / kill QEMU",
+	"checkpoint / all-cut / agent cut from coordinators",
+	"checkpoint / all-persisted / leader cut from etcd",
+	"checkpoint / commit / stop leader 5 s",
 	"rollback / check-guests / repository hangs",
 	"rollback / create-guests / kill leader",
-	"restart / create-one-guest / stop agent 5 s",
+	"rollback / record / etcd quorum lost",
 	"restart / destroy-guests / repository read-only",
 	"restart / check-guests / repository full",
-	"stop / record / node cut off",
 	"start / release-guests / kill agent",
+	"stop / record / node cut off",
 }
 
 // cells returns the selected cells.
 func (o options) cells() []cell {
 	var all []cell
 	for _, c := range commands {
-		for _, s := range steps {
+		for _, s := range c.steps {
 			for _, f := range faults {
 				x := cell{c, s, f}
 				switch {
-				case c.name == "stop" && !s.stop:
 				case o.quick && !slices.Contains(quickCells, x.String()):
 				case !wanted(o.commands, c.name) || !wanted(o.steps, s.name) || !wanted(o.faults, f.name):
 				default:
@@ -108,7 +144,7 @@ func commandNames() (names []string) {
 }
 
 func stepNames() (names []string) {
-	for _, s := range steps {
+	for _, s := range slices.Concat(roundSteps, raiseSteps) {
 		names = append(names, s.name)
 	}
 	return names

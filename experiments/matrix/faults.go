@@ -2,62 +2,83 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"sync"
+	"path/filepath"
 	"syscall"
 	"time"
 
 	"fermata/experiments/labrun"
-	"fermata/imageio/vfs/faultfs"
 )
 
-// standsStill is how long a stopped agent stays stopped.
-const standsStill = 5 * time.Second
+const (
+	standsStill = 5 * time.Second       // how long a stopped process stays stopped
+	outage      = lease + 2*time.Second // how long other faults last at most
+)
 
-// fault is one kind of fault. begin causes it. The function heal ends it when the command has ended
-// or when the fault has lasted for lasts, whichever comes first. heal may be nil.
-type fault struct {
-	name  string
-	lasts time.Duration
+// trouble is one kind of fault.
+type trouble struct {
+	name string
+	// fatal means that a guest or its node is lost, or may count as lost. Only then may a recovery follow.
+	fatal bool
+	// The fault ends with the command, but within these bounds.
+	least, most time.Duration
+	// begin causes the fault. heal ends it, and may be nil.
 	begin func(ctx context.Context, b *rig) (heal func() error, err error)
 }
 
-var faults = []fault{
-	{"kill agent", 0, func(_ context.Context, b *rig) (func() error, error) {
-		return nil, b.signalAgent(syscall.SIGKILL)
+var faults = []trouble{
+	{name: "kill agent", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, kill(b.hosts.faulty.PID) }},
+	{name: "kill leader", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, kill(b.hosts.leader().PID) }},
+	{name: "kill QEMU", fatal: true, begin: func(_ context.Context, b *rig) (func() error, error) {
+		pids, err := machines(filepath.Join(b.lab.Dir, "nodes", faultyNode)) // at some steps there is none
+		return nil, errors.Join(err, kill(pids...))
 	}},
-	{"kill leader", 0, func(_ context.Context, b *rig) (func() error, error) {
-		pid, err := b.lab.CoordinatorPID()
-		if err != nil {
-			return nil, err
-		}
-		return nil, syscall.Kill(pid, syscall.SIGKILL)
+	{name: stopAgent, fatal: true, least: standsStill, most: standsStill, begin: func(_ context.Context, b *rig) (func() error, error) {
+		return suspend(b.hosts.faulty.PID)
 	}},
-	{"stop agent 5 s", standsStill, func(_ context.Context, b *rig) (func() error, error) {
-		pid, err := b.lab.AgentPID(faultyNode)
-		if err != nil {
-			return nil, err
-		}
-		begun := time.Now()
-		return func() error {
-			time.Sleep(time.Until(begun.Add(standsStill))) // do not end the fault early
-			return ignoreGone(syscall.Kill(pid, syscall.SIGCONT))
-		}, syscall.Kill(pid, syscall.SIGSTOP)
+	{name: stopLeader, least: standsStill, most: standsStill, begin: func(_ context.Context, b *rig) (func() error, error) {
+		return suspend(b.hosts.leader().PID)
 	}},
-	{"repository hangs", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) {
-		gone := make(chan struct{})
-		b.disk.Rule(func(faultfs.Op, string) faultfs.Fault { return faultfs.Fault{Wait: gone} })
-		return sync.OnceValue(func() error {
-			b.disk.Rule(nil)
-			close(gone)
-			return nil
-		}), nil
+	{name: "agent cut from coordinators", fatal: true, most: outage, begin: func(_ context.Context, b *rig) (func() error, error) {
+		return labrun.Partition(b.hosts.faulty, b.hosts.coordinators...)
 	}},
-	{"repository read-only", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.EROFS) }},
-	{"repository full", 20 * time.Second, func(_ context.Context, b *rig) (func() error, error) { return b.refuseWrites(syscall.ENOSPC) }},
-	{"node cut off", 20 * time.Second, func(ctx context.Context, b *rig) (func() error, error) {
+	{name: "agent cut from agents", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) {
+		return labrun.Partition(b.hosts.faulty, b.hosts.others...)
+	}},
+	{name: "node cut off", fatal: true, most: outage, begin: func(ctx context.Context, b *rig) (func() error, error) {
 		return func() error { return b.lab.Plug(context.WithoutCancel(ctx), faultyNode, true) }, b.lab.Plug(ctx, faultyNode, false)
 	}},
+	{name: "leader cut from etcd", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) {
+		return labrun.Partition(b.hosts.leader(), b.lab.Hub())
+	}},
+	{name: "etcd member lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.LoseEtcd(b.hosts.etcd[:1]) }},
+	{name: "etcd quorum lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.LoseEtcd(b.hosts.etcd[:2]) }},
+	{name: "repository hangs", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Hang(), nil }},
+	{name: "repository read-only", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Refuse(syscall.EROFS), nil }},
+	{name: "repository full", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Refuse(syscall.ENOSPC), nil }},
+	{name: "repository EIO", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Refuse(syscall.EIO), nil }},
+}
+
+const (
+	stopAgent  = "stop agent 5 s"
+	stopLeader = "stop leader 5 s"
+)
+
+// keepsStopped reports whether the fault itself continues the process that has stopped at the step.
+func (c cell) keepsStopped() bool {
+	return c.step.onNode() && c.fault.name == stopAgent || !c.step.onNode() && c.fault.name == stopLeader
+}
+
+func kill(pids ...int) (err error) {
+	for _, pid := range pids {
+		err = errors.Join(err, ignoreGone(syscall.Kill(pid, syscall.SIGKILL)))
+	}
+	return err
+}
+
+func suspend(pid int) (resume func() error, err error) {
+	return func() error { return ignoreGone(syscall.Kill(pid, syscall.SIGCONT)) }, syscall.Kill(pid, syscall.SIGSTOP)
 }
 
 func ignoreGone(err error) error {
@@ -65,28 +86,6 @@ func ignoreGone(err error) error {
 		return nil
 	}
 	return err
-}
-
-func (b *rig) signalAgent(sig syscall.Signal) error {
-	pid, err := b.lab.AgentPID(faultyNode)
-	if err != nil {
-		return err
-	}
-	return syscall.Kill(pid, sig)
-}
-
-// refuseWrites makes the repository's file system refuse every change with errno.
-func (b *rig) refuseWrites(errno syscall.Errno) (heal func() error, err error) {
-	b.disk.Rule(func(op faultfs.Op, _ string) faultfs.Fault {
-		if op == faultfs.Read || op == faultfs.Fsync {
-			return faultfs.Fault{}
-		}
-		return faultfs.Fault{Errno: errno}
-	})
-	return func() error {
-		b.disk.Rule(nil)
-		return nil
-	}, nil
 }
 
 // awaitStopped waits until a signal has stopped a process, or until ended is closed. It reports

@@ -1,10 +1,9 @@
-// Command matrix injects faults into every step of the commands start, restart, rollback and stop,
-// with real processes and real guests. The faults are: an agent or the leader is killed, an agent
-// hangs for five seconds, the repository hangs, is read-only or is full, and a node is cut off.
+// Command matrix injects faults into every step of a checkpoint, and of the commands rollback, restart, start
+// and stop. It uses real processes: three nodes with a guest each, two coordinators and three etcd members.
 //
-// Each combination of command, step and fault is a cell. For each cell, the experiment reports
-// whether the guests are worse off than before the command, whether Fermata shows the true state,
-// and whether the next command works.
+// Each combination of command, step and fault is a cell. After each, the cluster must come to rest by itself, in
+// a state that agrees with what the command has said. No guest may have been silent for longer than its pause
+// budget, no message between guests may be lost, and the newest checkpoint must restart.
 package main
 
 import (
@@ -14,10 +13,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
-	"time"
+	"sync/atomic"
 
-	"fermata/experiments/guests"
+	"golang.org/x/sync/errgroup"
+
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -29,6 +30,7 @@ func main() { os.Exit(result.Main(name, run)) }
 type options struct {
 	commands, steps, faults []string // empty to select all
 	quick                   bool
+	labs                    int
 	json                    bool
 	fermata                 string // path of the binary; empty to build one
 	guestDir                string
@@ -40,6 +42,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	fs.BoolVar(&o.quick, "quick", false, "try only a sample of the cells")
+	fs.IntVar(&o.labs, "labs", 2, "number of labs that try cells at the same time")
 	commands := fs.String("commands", "", "comma-separated `list` of commands (default all)")
 	steps := fs.String("steps", "", "comma-separated `list` of steps (default all)")
 	faults := fs.String("faults", "", "comma-separated `list` of faults (default all)")
@@ -60,99 +63,107 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 		} {
 			errs = append(errs, choose(list.flag, list.text, list.known, list.into))
 		}
+		if o.labs < 1 {
+			errs = append(errs, errors.New("-labs must be positive"))
+		}
 		return errors.Join(errs...)
 	})
 	return o, err
 }
-
-// row is the result of one cell.
-type row struct {
-	Command string `json:"command"`
-	Step    string `json:"step"`
-	Fault   string `json:"fault"`
-
-	Said     string  `json:"said"`      // "done", or the exit status and message of the command
-	TookS    float64 `json:"took_s"`    // time until the command ended
-	Shown    string  `json:"shown"`     // final state of the cluster, as shown by Fermata
-	Running  int     `json:"running"`   // number of running guests
-	NotWorse bool    `json:"not_worse"` // the guests are not worse off than before the command
-	True     bool    `json:"true"`      // the shown state is correct
-	Next     bool    `json:"next"`      // the next command works
-	NextS    float64 `json:"next_s"`    // time until it worked
-	Note     string  `json:"note"`      // description of problems
-}
-
-func (r row) good() bool { return r.NotWorse && r.True && r.Next }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o, err := parseOptions(args, stderr)
 	if err != nil {
 		return err
 	}
-	kernel, initrd := guests.ImageFiles(o.guestDir)
-	if err := result.Need([]string{result.QEMU, labrun.Setpriv, "go", "nsenter", "ip"}, kernel, initrd, "/dev/fuse"); err != nil {
-		return err
-	}
-	doc, err := result.New[row](ctx, name)
+	doc, err := labrun.Begin[row](ctx, name, o.guestDir, "nsenter", "ip", "etcd", "curl")
 	if err != nil {
 		return err
 	}
-	note := result.Notes(stderr)
-	b, err := newRig(ctx, o, note)
-	if err != nil {
-		return err
-	}
-	runErr := func() error {
-		for _, c := range o.cells() {
-			r, err := b.try(ctx, c)
-			if err != nil {
-				return fmt.Errorf("%s: %w", c, err)
-			}
-			note("%s: %s; %s, %d guests running; good: %t %s", c, r.Said, r.Shown, r.Running, r.good(), r.Note)
-			doc.Rows = append(doc.Rows, r)
+	if o.fermata == "" {
+		dir, err := os.MkdirTemp(o.scratch, "fermata-matrix-")
+		if err != nil {
+			return fmt.Errorf("make scratch directory: %w", err)
 		}
-		return nil
-	}()
-	if runErr != nil {
-		io.WriteString(stderr, b.lab.Logs())
+		defer os.RemoveAll(dir)
+		o.fermata = filepath.Join(dir, "fermata")
+		if err := labrun.Build(ctx, o.fermata, "failpoints"); err != nil {
+			return err
+		}
 	}
-	if err := errors.Join(runErr, b.close()); err != nil {
+	t := &table{cells: o.cells(), note: result.Notes(stderr)}
+	t.rows = make([]row, len(t.cells))
+	labs, labsCtx := errgroup.WithContext(ctx)
+	for range min(o.labs, len(t.cells)) {
+		labs.Go(func() error { return t.fill(labsCtx, o) })
+	}
+	if err := labs.Wait(); err != nil {
 		return err
 	}
 	var bad float64
-	for _, r := range doc.Rows {
-		if !r.good() {
-			bad++
+	for _, r := range t.rows {
+		bad += float64(min(len(r.Findings), 1))
+	}
+	doc.Rows, doc.Goals = t.rows, []result.Goal{result.AtMost("cells with findings", 0, bad)}
+	return doc.Print(stdout, o.json, columns)
+}
+
+// table is the work that the labs share.
+type table struct {
+	cells []cell
+	rows  []row        // each is written by the lab that has taken its cell
+	taken atomic.Int64 // number of cells
+	note  func(string, ...any)
+}
+
+// fill tries cells in one lab until all are taken. A lab with a finding is replaced, so that the finding cannot
+// affect further cells.
+func (t *table) fill(ctx context.Context, o options) error {
+	for t.taken.Load() < int64(len(t.cells)) {
+		b, err := newRig(ctx, o)
+		if err != nil {
+			return err
+		}
+		t.fillWhileGood(ctx, b)
+		if err := errors.Join(context.Cause(ctx), b.close()); err != nil {
+			return err
 		}
 	}
-	doc.Goals = append(doc.Goals, result.AtMost("cells in which guests were worse off, the state shown was not true, or the next command failed", 0, bad))
-	return doc.Print(stdout, o.json, columns)
+	return nil
+}
+
+// maxTries bounds the tries of a cell whose step was not reached, because the previous fault has still had effects.
+const maxTries = 3
+
+func (t *table) fillWhileGood(ctx context.Context, b *rig) {
+	for i := int(t.taken.Add(1)) - 1; i < len(t.cells); i = int(t.taken.Add(1)) - 1 {
+		c := t.cells[i]
+		r, err := b.try(ctx, c)
+		for n := 1; n < maxTries && errors.Is(err, errNotReached); n++ {
+			t.note("%s: %v", c, err)
+			r, err = b.try(ctx, c)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		r.Command, r.Step, r.Fault = c.command.name, c.step.name, c.fault.name
+		r.find("the trial has failed", err)
+		t.rows[i] = r
+		t.note("%d/%d %s: status %d after %.1f s, %s %s", i+1, len(t.cells), c, r.Status, r.TookS, r.Outcome, strings.Join(r.Findings, "; "))
+		if len(r.Findings) > 0 {
+			t.note("%s", b.lab.Logs())
+			return
+		}
+	}
 }
 
 var columns = []result.Column[row]{
 	{Name: "command", Cell: func(r row) string { return r.Command }},
 	{Name: "step", Cell: func(r row) string { return r.Step }},
 	{Name: "fault", Cell: func(r row) string { return r.Fault }},
-	{Name: "command ended", Cell: func(r row) string { return r.Said }},
+	{Name: "status", Cell: func(r row) string { return fmt.Sprint(r.Status) }},
 	{Name: "s", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.TookS) }},
-	{Name: "shown", Cell: func(r row) string { return r.Shown }},
-	{Name: "running", Cell: func(r row) string { return fmt.Sprint(r.Running) }},
-	{Name: "not worse", Cell: func(r row) string { return mark(r.NotWorse) }},
-	{Name: "true", Cell: func(r row) string { return mark(r.True) }},
-	{Name: "next", Cell: func(r row) string { return mark(r.Next) }},
-	{Name: "next s", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.NextS) }},
-	{Name: "note", Cell: func(r row) string { return r.Note }},
+	{Name: "outcome", Cell: func(r row) string { return r.Outcome }},
+	{Name: "silence s", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.SilenceS) }},
+	{Name: "findings", Cell: func(r row) string { return strings.Join(r.Findings, "; ") }},
 }
-
-func mark(ok bool) string {
-	if ok {
-		return "yes"
-	}
-	return "NO"
-}
-
-func seconds(since time.Time) float64 {
-	return float64(time.Since(since).Round(100*time.Millisecond)) / float64(time.Second)
-}
-
-func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }

@@ -8,21 +8,51 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestRun_Quick tries a sample of the cells, without those that have to wait for leases to expire.
-// All must be good.
+// TestRun_Quick tries a part of the sample. No cell may have a finding.
 func TestRun_Quick(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots guests")
 	}
-	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.FUSE, mustrun.GuestImage)
-	image := mustrun.GuestDir(t)
-	doc := resulttest.Quick[row](t, run, "--guest-dir", image, "--commands", "start,restart")
-	if len(doc.Rows) < 3 {
-		t.Errorf("%d cells, want 3 or more", len(doc.Rows))
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.FUSE, mustrun.Etcd, mustrun.GuestImage)
+	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t), "--labs", "1",
+		"--faults", "kill QEMU,kill agent,leader cut from etcd,etcd member lost,repository read-only")
+	if len(doc.Rows) != 5 {
+		t.Errorf("%d cells, want 5", len(doc.Rows))
 	}
 	for _, r := range doc.Rows {
-		if !r.good() {
+		if len(r.Findings) > 0 {
 			t.Errorf("%+v", r)
+		}
+	}
+}
+
+func TestOutcome_FindsEachDefect(t *testing.T) {
+	before := state{State: "running", machines: []int{1}, checkpoints: []string{"c@1"}}
+	committed, replaced := before, before
+	committed.checkpoints, replaced.machines = []string{"c@1", "c@2"}, []int{2}
+	stopped := state{State: "stopped", checkpoints: before.checkpoints}
+	const aborted = 11
+	for _, tc := range []struct {
+		command string
+		status  int
+		fatal   bool
+		after   state
+		good    bool
+	}{
+		{"checkpoint", 0, false, committed, true},
+		{"checkpoint", 0, false, before, false},
+		{"checkpoint", aborted, false, committed, false},
+		{"checkpoint", aborted, true, replaced, true},
+		{"checkpoint", aborted, false, replaced, false},
+		{"checkpoint", aborted, true, stopped, false},
+		{"rollback", 0, false, before, false},
+		{"rollback", aborted, true, stopped, false},
+		{"restart", 0, false, stopped, false},
+		{"stop", 0, false, before, false},
+	} {
+		c := cell{command: command{name: tc.command}, fault: trouble{fatal: tc.fatal}}
+		if _, err := outcome(trial{cell: c, before: before}, tc.status, tc.after); (err == nil) != tc.good {
+			t.Errorf("%+v: %v", tc, err)
 		}
 	}
 }
@@ -31,7 +61,7 @@ func TestRun_Quick(t *testing.T) {
 // existing cells with all commands and faults.
 func TestCells(t *testing.T) {
 	all := options{}.cells()
-	if want := (3*len(steps) + 3) * len(faults); len(all) != want {
+	if want := (len(roundSteps) + 3*len(raiseSteps) + len(stopSteps)) * len(faults); len(all) != want {
 		t.Errorf("%d cells, want %d", len(all), want)
 	}
 	quick := options{quick: true}.cells()
@@ -50,7 +80,7 @@ func TestCells(t *testing.T) {
 }
 
 func TestParseOptions_RefusesNonsense(t *testing.T) {
-	for _, args := range [][]string{{"-commands", "begin"}, {"-steps", "none"}, {"-faults", "fire"}, {"-o", "xml"}, {"more"}} {
+	for _, args := range [][]string{{"-commands", "begin"}, {"-steps", "none"}, {"-faults", "fire"}, {"-o", "xml"}, {"-labs", "0"}, {"more"}} {
 		if _, err := parseOptions(args, &bytes.Buffer{}); err == nil {
 			t.Errorf("%v was accepted", args)
 		}
