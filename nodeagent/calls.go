@@ -3,6 +3,8 @@ package nodeagent
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -46,8 +48,9 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 	if len(in.Nodes) > lifecycle.MaxGuests {
 		return nil, fault.New(fault.Invalid, "round of %d nodes, limit %d", len(in.Nodes), lifecycle.MaxGuests)
 	}
-	for _, n := range in.Nodes {
-		req.Members = append(req.Members, round.NodeID(n))
+	peers := a.host.Cluster(req.Round.Cluster).Record().Peers
+	if req.Members, err = in.Members(slices.AppendSeq([]string{a.cfg.Name}, maps.Keys(peers))); err != nil {
+		return nil, err
 	}
 	req.Call = round.CallPrepare
 	if req.Options, err = in.RoundOptions(); err != nil {

@@ -45,11 +45,12 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 		return nil, err
 	}
 	req := round.Request{Call: round.CallPrepare, Options: options}
-	for _, node := range in.GetNodes() {
-		req.Members = append(req.Members, round.NodeID(node))
-	}
-	return &api.PrepareRoundReply{}, a.meet(ctx, Prepare, func() error {
-		_, err := a.step(ctx, in.GetRound(), req)
+	return &api.PrepareRoundReply{}, a.meet(ctx, Prepare, func() (err error) {
+		name := in.GetRound().GetCluster()
+		if req.Members, err = in.Members(append(a.Peers(name), a.cfg.Name)); err != nil && len(a.Guests(name)) > 0 {
+			return err
+		}
+		_, err = a.step(ctx, in.GetRound(), req)
 		return err
 	})
 }

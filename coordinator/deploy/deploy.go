@@ -37,16 +37,20 @@ const (
 	StepDestroy = "destroy-guests"
 )
 
-// Node holds the addresses of a node.
+// Node says how to call a node.
 type Node struct {
 	Name          string
 	Address       string // of its Node service
 	FabricAddress string // of its fabric listener
+	TakesDigest   bool   // it has api.FeatureMembersDigest
 }
 
 // NodeOf returns the addresses of a registered node.
 func NodeOf(info *api.NodeInfo) Node {
-	return Node{Name: info.GetName(), Address: info.GetAddress(), FabricAddress: info.GetFabricAddress()}
+	return Node{
+		Name: info.GetName(), Address: info.GetAddress(), FabricAddress: info.GetFabricAddress(),
+		TakesDigest: slices.Contains(info.GetFeatures(), api.FeatureMembersDigest),
+	}
 }
 
 // Part is the part of a cluster that one node runs.

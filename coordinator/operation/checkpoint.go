@@ -306,9 +306,9 @@ func (r *Runner) membersOf(ctx context.Context, c store.Cluster) ([]deploy.Node,
 	}
 	var members []deploy.Node
 	for _, name := range names {
-		i := slices.IndexFunc(infos, func(n *api.NodeInfo) bool { return n.GetName() == name })
+		i, found := slices.BinarySearchFunc(infos, name, func(n *api.NodeInfo, name string) int { return strings.Compare(n.GetName(), name) })
 		switch {
-		case i < 0:
+		case !found:
 			return nil, fault.New(fault.Unavailable, "node %s, which runs guests %s, is not registered", name, strings.Join(c.GuestsOn(name), ", "))
 		case !infos[i].GetAlive():
 			return nil, fault.New(fault.Unavailable, "node %s, which runs guests %s, has not been heard from since %s",

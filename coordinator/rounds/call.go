@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"fermata/coordinator/deploy"
 	"fermata/coordinator/nodeconn"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -28,7 +29,7 @@ func (r *run) call(ctx context.Context, req round.Request, post func(func())) {
 		}
 		switch req.Call {
 		case round.CallPrepare:
-			err = r.prepare(ctx, client, req)
+			err = r.prepare(ctx, node, client, req)
 		case round.CallCut:
 			err = r.cut(ctx, client)
 		case round.CallPersist:
@@ -53,15 +54,20 @@ func (r *run) wire() *api.Round {
 	return &api.Round{Fence: r.job.Fence, Cluster: r.job.Round.Cluster, Epoch: uint64(r.job.Round.Epoch)}
 }
 
-func (r *run) prepare(ctx context.Context, client api.NodeClient, req round.Request) error {
+func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClient, req round.Request) error {
 	msg := &api.PrepareRoundRequest{
 		Round: r.wire(), DiscardChannels: req.Options.DiscardChannels,
 		Mode: api.CaptureModeOf(req.Options.Mode), Full: req.Options.Full, Audit: req.Options.Audit,
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
 	}
-	for _, m := range req.Members {
-		msg.Nodes = append(msg.Nodes, string(m))
+	if node.TakesDigest {
+		r.digested.Do(func() { r.digest = api.MembersDigest(req.Members) })
+		msg.MembersSha256 = r.digest
+	} else {
+		for _, m := range req.Members {
+			msg.Nodes = append(msg.Nodes, string(m))
+		}
 	}
 	_, err := nodeconn.Once(ctx, r.d.cfg.Prepare, func(ctx context.Context) (*api.PrepareRoundReply, error) {
 		return client.PrepareRound(ctx, msg)

@@ -27,6 +27,9 @@ type run struct {
 	job  Job
 	log  hclog.Logger
 
+	digested sync.Once // guards digest
+	digest   []byte    // of the members
+
 	shared  sharing.Check // of the images so far; any goroutine may use it
 	nodes   map[round.NodeID]deploy.Node
 	inbox   chan func()    // functions to be executed by the owner

@@ -5,10 +5,11 @@ const (
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
+	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
-	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureWatchdogDevice}
+	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest, FeatureWatchdogDevice}
 }

@@ -7010,7 +7010,7 @@ func (x *Round) GetEpoch() uint64 {
 type PrepareRoundRequest struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Round           *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
-	Nodes           []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // all members of the round, including this node
+	Nodes           []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"` // all members of the round, including this node; empty if members_sha256 is set
 	DiscardChannels bool                   `protobuf:"varint,3,opt,name=discard_channels,json=discardChannels,proto3" json:"discard_channels,omitempty"`
 	PauseBudgetMs   uint64                 `protobuf:"varint,4,opt,name=pause_budget_ms,json=pauseBudgetMs,proto3" json:"pause_budget_ms,omitempty"` // if a guest is stopped for longer, it runs again and the round fails
 	Mode            CaptureMode            `protobuf:"varint,5,opt,name=mode,proto3,enum=fermata.v1.CaptureMode" json:"mode,omitempty"`
@@ -7018,8 +7018,12 @@ type PrepareRoundRequest struct {
 	Audit           bool                   `protobuf:"varint,7,opt,name=audit,proto3" json:"audit,omitempty"`
 	Cut             Cut                    `protobuf:"varint,8,opt,name=cut,proto3,enum=fermata.v1.Cut" json:"cut,omitempty"`
 	SkewBudgetMs    uint64                 `protobuf:"varint,9,opt,name=skew_budget_ms,json=skewBudgetMs,proto3" json:"skew_budget_ms,omitempty"` // coloured cut: largest time between the points of two guests
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// members_sha256 stands for nodes, so that the request does not grow with the cluster. The members are
+	// then this node and the peers with which its guests were created. The digest is over their sorted names,
+	// each followed by a zero byte.
+	MembersSha256 []byte `protobuf:"bytes,10,opt,name=members_sha256,json=membersSha256,proto3" json:"members_sha256,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PrepareRoundRequest) Reset() {
@@ -7113,6 +7117,13 @@ func (x *PrepareRoundRequest) GetSkewBudgetMs() uint64 {
 		return x.SkewBudgetMs
 	}
 	return 0
+}
+
+func (x *PrepareRoundRequest) GetMembersSha256() []byte {
+	if x != nil {
+		return x.MembersSha256
+	}
+	return nil
 }
 
 type PrepareRoundReply struct {
@@ -8345,7 +8356,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xc7\x02\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xee\x02\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -8355,7 +8366,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04full\x18\x06 \x01(\bR\x04full\x12\x14\n" +
 	"\x05audit\x18\a \x01(\bR\x05audit\x12!\n" +
 	"\x03cut\x18\b \x01(\x0e2\x0f.fermata.v1.CutR\x03cut\x12$\n" +
-	"\x0eskew_budget_ms\x18\t \x01(\x04R\fskewBudgetMs\"\x19\n" +
+	"\x0eskew_budget_ms\x18\t \x01(\x04R\fskewBudgetMs\x12%\n" +
+	"\x0emembers_sha256\x18\n" +
+	" \x01(\fR\rmembersSha256\"\x19\n" +
 	"\x11PrepareRoundReplyJ\x04\b\x01\x10\x02\":\n" +
 	"\x0fCutRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\"\x15\n" +

@@ -276,7 +276,7 @@ func (l *Lead) send(to NodeID, call Call) {
 	r := Request{Call: call, Round: l.cfg.Round, Token: l.cfg.Token, To: to}
 	switch call {
 	case CallPrepare:
-		r.Members, r.Options = slices.Clone(l.cfg.Members), l.cfg.Options
+		r.Members, r.Options = l.cfg.Members, l.cfg.Options
 	case CallFinish:
 		r.Outcome = l.outcome
 	}

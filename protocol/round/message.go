@@ -126,7 +126,7 @@ type Request struct {
 	Round   ID
 	Token   Token
 	To      NodeID
-	Members []NodeID // Prepare only: all members, including To
+	Members []NodeID // Prepare only: all members, including To; shared between requests, so nobody may change it
 	Options Options  // Prepare only
 	Outcome Outcome  // Finish only
 }
