@@ -97,7 +97,7 @@ func (w *worker) baseline(guest, kind, name string) *baseline {
 func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) error {
 	mode := round.ModeStop
 	if s.options.Mode != round.ModeStop {
-		t, err := w.track(ctx, g.Guest)
+		t, err := w.track(ctx, g.Guest, s.budget)
 		switch {
 		case err == nil:
 			mode = round.ModeLive
@@ -168,7 +168,7 @@ func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
 }
 
 // track returns the tracking of a guest's writes, and starts it if necessary.
-func (w *worker) track(ctx context.Context, g *guest.Guest) (*tracking, error) {
+func (w *worker) track(ctx context.Context, g *guest.Guest, pauseBudget time.Duration) (*tracking, error) {
 	name := g.Spec.Name
 	if t := w.tracked[name]; t != nil {
 		err := t.tracker.Check()
@@ -200,7 +200,8 @@ func (w *worker) track(ctx context.Context, g *guest.Guest) (*tracking, error) {
 		return nil, err
 	}
 	t := &tracking{tracker: tracker}
-	if t.watched, err = w.rounds.node.Watchdog.Watch(tracker.Held()); err != nil {
+	fd, ranges := tracker.Held()
+	if t.watched, err = w.rounds.node.Watchdog.Watch(fd, ranges, pauseBudget+watchdogSlack); err != nil {
 		return nil, errors.Join(err, tracker.Close())
 	}
 	w.tracked[name] = t

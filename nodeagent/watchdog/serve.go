@@ -26,12 +26,13 @@ func copyOf(agent, fd int) (*os.File, error) {
 // hold is one rescue that the watchdog may have to carry out: it resumes a guest or revokes the
 // tracking of its writes.
 type hold struct {
-	key   string
-	due   time.Time // when the next attempt is due
-	busy  bool      // an attempt is in progress
-	err   error     // result of the last attempt
-	do    func(ctx context.Context, agentLives bool) error
-	watch bool // revokes tracking: due only while the agent hangs, and done after one success
+	key    string
+	due    time.Time // when the next attempt is due
+	busy   bool      // an attempt is in progress
+	err    error     // result of the last attempt
+	do     func(ctx context.Context, agentLives bool) error
+	watch  bool // revokes tracking: due only while the agent hangs, and done after one success
+	misses int  // of a watch: checks without a request after which the agent hangs
 }
 
 type attempt struct {
@@ -94,7 +95,7 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 				next = min(next, beatEvery)
 			}
 			switch left := h.due.Sub(now); {
-			case h.busy, h.watch && missed < misses:
+			case h.busy, h.watch && missed < h.misses:
 			case left > 0:
 				next = min(next, left)
 			default:
@@ -130,7 +131,7 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 				delete(holds, req.Socket)
 			case doWatch:
 				key := watchKey(req.ID)
-				holds[key] = &hold{key: key, watch: true, do: func(context.Context, bool) error {
+				holds[key] = &hold{key: key, watch: true, misses: missesWithin(req.Budget), do: func(context.Context, bool) error {
 					return rescue.Revoke(agent, req.FD, req.Ranges)
 				}}
 			case doUnwatch:
@@ -161,6 +162,10 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 	}
 	return errors.Join(append(lost, <-readErr)...)
 }
+
+// missesWithin returns after how many checks the agent counts as hanging, if guests may wait for it for budget. One
+// check is too few, because a heartbeat may be a little late.
+func missesWithin(budget time.Duration) int { return min(max(int(budget/beatEvery), 2), misses) }
 
 // watchKey returns the key of a watch, which cannot be equal to a socket's path.
 func watchKey(id int) string { return fmt.Sprintf("watch %d", id) }

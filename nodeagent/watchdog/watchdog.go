@@ -46,7 +46,7 @@ const (
 	lastBudget = time.Minute
 
 	// beatEvery is the interval of the agent's heartbeats, and of the watchdog's checks.
-	// After misses checks without a request, the agent counts as hanging. The watchdog
+	// After at most misses checks without a request, the agent counts as hanging. The watchdog
 	// counts its own checks instead of time, because a pause of the whole host stops both
 	// processes.
 	beatEvery = time.Second
@@ -163,12 +163,13 @@ func (w *Watchdog) start() error {
 
 // Watch reports to the watchdog that the userfaultfd with descriptor fd in this process tracks
 // writes to the ranges. The returned ID is for Unwatch, which cannot use fd because its number may
-// have been reused.
-func (w *Watchdog) Watch(fd int, ranges []uffd.Range) (id int, err error) {
+// have been reused. If the agent hangs, the guest waits for it for at most budget, or two seconds if
+// that is longer.
+func (w *Watchdog) Watch(fd int, ranges []uffd.Range, budget time.Duration) (id int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.last++
-	w.watch[w.last] = request{Do: doWatch, ID: w.last, FD: fd, Ranges: ranges}
+	w.watch[w.last] = request{Do: doWatch, ID: w.last, FD: fd, Ranges: ranges, Budget: budget}
 	if err := w.say(w.watch[w.last]); err != nil {
 		delete(w.watch, w.last)
 		return 0, err

@@ -95,6 +95,14 @@ func TestServe_ResumesAtDeadlineWhenAgentHangs(t *testing.T) {
 	})
 }
 
+func TestMissesWithin(t *testing.T) {
+	for budget, want := range map[time.Duration]int{0: 2, 3500 * time.Millisecond: 3, time.Hour: misses} {
+		if got := missesWithin(budget); got != want {
+			t.Errorf("budget %s: %d misses, want %d", budget, got, want)
+		}
+	}
+}
+
 // TestServe_ResumesAgainUntilReleased checks that the watchdog keeps resuming a guest after its
 // deadline, because a hanging agent may continue and pause it again. The first attempt fails.
 func TestServe_ResumesAgainUntilReleased(t *testing.T) {
@@ -316,7 +324,7 @@ func TestWatchdog_RevokesTrackingOfAHangingAgent(t *testing.T) {
 	if err := fds[0].Protect(whole); err != nil {
 		t.Fatal(err)
 	}
-	id, err := w.Watch(fds[0].Number(), []uffd.Range{whole})
+	id, err := w.Watch(fds[0].Number(), []uffd.Range{whole}, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
