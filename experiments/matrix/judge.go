@@ -38,7 +38,8 @@ func (r *row) find(what string, err error) {
 }
 
 // judge waits until the cluster is at rest, and checks its state. It then restarts the cluster from the newest
-// checkpoint, unless the trial has done that, and deletes the older checkpoints.
+// checkpoint, unless the trial has done that, and deletes the older checkpoints. If nothing has changed, that
+// checkpoint has restarted before, so judge only verifies its data.
 func (b *rig) judge(ctx context.Context, t trial, longestSilence func() time.Duration) row {
 	r := row{TookS: seconds(t.took)}
 	var failed *labrun.Failed
@@ -61,8 +62,12 @@ func (b *rig) judge(ctx context.Context, t trial, longestSilence func() time.Dur
 			r.find("budget", fmt.Errorf("a guest was silent for %.1f s", r.SilenceS))
 		}
 	}
-	restarted := after.State == "running" && t.command.name != "start" && !slices.Equal(after.machines, t.before.machines)
-	if !restarted || !after.spread() {
+	kept := after.State == "running" && slices.Equal(after.machines, t.before.machines)
+	restarted := after.State == "running" && t.command.name != "start" && !kept
+	switch {
+	case kept && len(after.checkpoints) > 0 && slices.Equal(after.checkpoints, t.before.checkpoints):
+		r.find("verify", b.insist(ctx, "checkpoints", "verify", after.checkpoints[len(after.checkpoints)-1]))
+	case !restarted || !after.spread():
 		r.find("restart from the newest checkpoint", b.restart(ctx))
 	}
 	for i := 0; i < len(after.checkpoints)-1; i++ {

@@ -24,7 +24,7 @@ const (
 
 	lease       = 6 * time.Second
 	pauseBudget = time.Second
-	tick        = 250 * time.Millisecond // between two heartbeats of a guest
+	tick        = 500 * time.Millisecond // between two heartbeats of a guest
 
 	reachBudget   = 30 * time.Second  // limit until a command reaches its step
 	commandBudget = 100 * time.Second // limit until a command ends
@@ -72,13 +72,16 @@ func newRig(ctx context.Context, o options) (_ *rig, err error) {
 	b.disk.Tidy()
 	app := guests.Cluster{
 		Count: guestCount, Work: guests.RunCanary, Tick: tick,
-		Canary: guests.Canary{Rate: 2, SizeBytes: 200, Length: 7 * 24 * time.Hour, Wires: guests.AllWires},
+		Canary: guests.Canary{Rate: 1, SizeBytes: 200, Length: 7 * 24 * time.Hour, Wires: guests.AllWires},
 	}
 	policies := fmt.Sprintf("policies: {pause_budget: %s, recovery: {mode: auto, attempts: 100, back_off: 100ms}}", pauseBudget)
 	if err := b.lab.BringGuests(ctx, clusterName, o.guestDir, guests.MinMemoryMiB, app, labrun.Sends, policies); err != nil {
 		return nil, err
 	}
-	return b, b.insist(ctx, "checkpoint", clusterName)
+	if err := b.insist(ctx, "checkpoint", clusterName); err != nil {
+		return nil, err
+	}
+	return b, b.restart(ctx)
 }
 
 func (b *rig) close() error {
