@@ -92,7 +92,7 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 		next := time.Hour
 		for _, h := range holds {
 			if h.watch {
-				next = min(next, beatEvery)
+				next = min(next, looked.Add(beatEvery).Sub(now))
 			}
 			switch left := h.due.Sub(now); {
 			case h.busy, h.watch && missed < h.misses:

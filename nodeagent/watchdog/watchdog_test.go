@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -101,6 +102,24 @@ func TestMissesWithin(t *testing.T) {
 			t.Errorf("budget %s: %d misses, want %d", budget, got, want)
 		}
 	}
+}
+
+// A guest that is resumed may need its memory at once. The test runs in simulated time.
+func TestServe_ResumingDoesNotDelayRevoking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, w := io.Pipe()
+		begun, revoked := time.Now(), make(chan time.Duration, 1)
+		go Serve(t.Context(), r, Rescue{
+			Resume: func(context.Context, string) error { return nil },
+			Revoke: func(int, int, []uffd.Range) error { revoked <- time.Since(begun); return nil },
+		})
+		defer w.Close()
+		send(t, w, request{Do: doWatch, Budget: 3 * time.Second, ID: 1, FD: 3, Ranges: []uffd.Range{{Addr: 4096, Len: 4096}}})
+		send(t, w, request{Do: doHold, Budget: 2900 * time.Millisecond, FD: -1, Socket: "/run/a.sock"})
+		if after := <-revoked; after != 3*time.Second {
+			t.Errorf("revoked after %s, want 3s", after)
+		}
+	})
 }
 
 // TestServe_ResumesAgainUntilReleased checks that the watchdog keeps resuming a guest after its
