@@ -45,6 +45,7 @@ type Fault struct {
 //
 // Concurrency: all methods may be called from any goroutine.
 type FS struct {
+	point   string
 	server  *fuse.Server
 	closed  chan struct{}
 	watcher *watcher
@@ -63,7 +64,7 @@ type FS struct {
 // this process is killed first, a watcher unmounts the directory and terminates all processes
 // that have a file open there.
 func Mount(backing, point string) (*FS, error) {
-	f := &FS{closed: make(chan struct{}), ops: map[Op]int{}, bytes: map[Op]int64{}}
+	f := &FS{point: point, closed: make(chan struct{}), ops: map[Op]int{}, bytes: map[Op]int64{}}
 	root := &fs.LoopbackRoot{Path: backing}
 	var st syscall.Stat_t
 	if err := syscall.Stat(backing, &st); err != nil {
@@ -86,7 +87,10 @@ func Mount(backing, point string) (*FS, error) {
 // Unmount ends all delays and unmounts the directory.
 func (f *FS) Unmount() error {
 	close(f.closed)
-	if err := f.server.Unmount(); err != nil {
+	// MNT_FORCE ends the connection. Otherwise the server would wait for mount namespaces that have copied the mount.
+	if syscall.Unmount(f.point, syscall.MNT_FORCE) == nil {
+		f.server.Wait()
+	} else if err := f.server.Unmount(); err != nil {
 		return err // the watcher unmounts it when this process ends
 	}
 	return f.watcher.end()
