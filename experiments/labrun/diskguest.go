@@ -70,7 +70,7 @@ func (g DiskGuest) Lines(kind string) (lines []guests.Line, err error) {
 		}
 	})
 	if bad {
-		return nil, fmt.Errorf("the guest has found an error:\n%s", tail(path))
+		return nil, fmt.Errorf("the guest has found an error:\n%s", Tail(path))
 	}
 	return lines, err
 }

@@ -78,7 +78,7 @@ func (l *Lab) Start(ctx context.Context) error {
 		select {
 		case err := <-l.done:
 			l.cmd = nil
-			return false, fmt.Errorf("lab ended: %w\n%s", err, tail(l.log()))
+			return false, fmt.Errorf("lab ended: %w\n%s", err, Tail(l.log()))
 		default:
 		}
 		var nodes struct {
@@ -254,11 +254,11 @@ func (l *Lab) End() error {
 	case err := <-l.done:
 		l.cmd = nil
 		if err != nil {
-			return fmt.Errorf("the lab failed when it was stopped: %w\n%s", err, tail(l.log()))
+			return fmt.Errorf("the lab failed when it was stopped: %w\n%s", err, Tail(l.log()))
 		}
 		return nil
 	case <-time.After(endBudget):
-		err := fmt.Errorf("the lab did not end within %s and was killed\n%s", endBudget, tail(l.log()))
+		err := fmt.Errorf("the lab did not end within %s and was killed\n%s", endBudget, Tail(l.log()))
 		return errors.Join(err, l.kill())
 	}
 }
@@ -306,16 +306,19 @@ func (l *Lab) CheckNothingLeft() error {
 	if bytes.Contains(mounts, []byte(l.Dir)) {
 		left = append(left, "a mount below "+l.Dir)
 	}
-	// The directory of guest memory, as computed by layout.memory in cmd/internal/lab.
-	sum := sha256.Sum256([]byte(l.Dir))
-	memory := "/dev/shm/fermata-lab-" + hex.EncodeToString(sum[:6])
-	if _, err := os.Stat(memory); !errors.Is(err, os.ErrNotExist) {
-		left = append(left, memory)
+	if _, err := os.Stat(l.MemoryDir()); !errors.Is(err, os.ErrNotExist) {
+		left = append(left, l.MemoryDir())
 	}
 	if len(left) > 0 {
 		return fmt.Errorf("the lab left behind: %s", strings.Join(left, ", "))
 	}
 	return nil
+}
+
+// MemoryDir returns the directory with the guest memory of all nodes, as cmd/internal/lab computes it.
+func (l *Lab) MemoryDir() string {
+	sum := sha256.Sum256([]byte(l.Dir))
+	return "/dev/shm/fermata-lab-" + hex.EncodeToString(sum[:6])
 }
 
 // alive reports whether a process exists and is not a zombie.
@@ -346,12 +349,13 @@ func (l *Lab) Logs() string {
 	files, _ := filepath.Glob(filepath.Join(l.Dir, "nodes", "*", "agent.log"))
 	coordinators, _ := filepath.Glob(filepath.Join(l.Dir, "coordinator*", "coordinator.log"))
 	for _, f := range slices.Concat(files, coordinators, []string{l.log()}) {
-		fmt.Fprintf(&b, "%s:\n%s\n", f, tail(f))
+		fmt.Fprintf(&b, "%s:\n%s\n", f, Tail(f))
 	}
 	return b.String()
 }
 
-func tail(path string) string {
+// Tail returns the end of a log, or why it cannot be read.
+func Tail(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err.Error()

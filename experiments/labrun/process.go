@@ -2,12 +2,16 @@ package labrun
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
+
+	"fermata/experiments/result"
 )
 
 // Process is a process that uses a directory.
@@ -51,6 +55,27 @@ func Using(dir string) ([]Process, error) {
 		}
 	}
 	return out, nil
+}
+
+// Machines returns the process IDs of the QEMUs that use files below dir, sorted.
+func Machines(dir string) (pids []int, err error) {
+	processes, err := Using(dir)
+	for _, p := range processes {
+		if p.Name() == result.QEMU {
+			pids = append(pids, p.PID)
+		}
+	}
+	return slices.Sorted(slices.Values(pids)), err
+}
+
+// Kill kills processes. Those that have ended are no error.
+func Kill(pids ...int) (err error) {
+	for _, pid := range pids {
+		if killErr := syscall.Kill(pid, syscall.SIGKILL); killErr != syscall.ESRCH {
+			err = errors.Join(err, killErr)
+		}
+	}
+	return err
 }
 
 // openFiles returns the paths of a process's open files, or none if the process has ended.

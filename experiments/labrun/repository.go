@@ -48,6 +48,9 @@ func (r *FaultyRepository) Tidy() {
 // End unmounts the file system and removes its files.
 func (r *FaultyRepository) End() error { return errors.Join(r.fs.Unmount(), os.RemoveAll(r.dir)) }
 
+// BytesRead returns how much has been read from the repository.
+func (r *FaultyRepository) BytesRead() int64 { return r.fs.Bytes(faultfs.Read) }
+
 // Hang makes every operation wait until heal is called, which never fails.
 func (r *FaultyRepository) Hang() (heal func() error) {
 	gone := make(chan struct{})

@@ -28,11 +28,11 @@ type trouble struct {
 }
 
 var faults = []trouble{
-	{name: "kill agent", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, kill(b.hosts.faulty.PID) }},
-	{name: "kill leader", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, kill(b.hosts.leader().PID) }},
+	{name: "kill agent", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, labrun.Kill(b.hosts.faulty.PID) }},
+	{name: "kill leader", begin: func(_ context.Context, b *rig) (func() error, error) { return nil, labrun.Kill(b.hosts.leader().PID) }},
 	{name: "kill QEMU", fatal: true, begin: func(_ context.Context, b *rig) (func() error, error) {
-		pids, err := machines(filepath.Join(b.lab.Dir, "nodes", faultyNode)) // at some steps there is none
-		return nil, errors.Join(err, kill(pids...))
+		pids, err := labrun.Machines(filepath.Join(b.lab.Dir, "nodes", faultyNode)) // at some steps there is none
+		return nil, errors.Join(err, labrun.Kill(pids...))
 	}},
 	{name: stopAgent, fatal: true, least: standsStill, most: standsStill, begin: func(_ context.Context, b *rig) (func() error, error) {
 		return suspend(b.hosts.faulty.PID)
@@ -68,13 +68,6 @@ const (
 // keepsStopped reports whether the fault itself continues the process that has stopped at the step.
 func (c cell) keepsStopped() bool {
 	return c.step.onNode() && c.fault.name == stopAgent || !c.step.onNode() && c.fault.name == stopLeader
-}
-
-func kill(pids ...int) (err error) {
-	for _, pid := range pids {
-		err = errors.Join(err, ignoreGone(syscall.Kill(pid, syscall.SIGKILL)))
-	}
-	return err
 }
 
 func suspend(pid int) (resume func() error, err error) {

@@ -13,7 +13,6 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
-	"fermata/experiments/result"
 )
 
 // state is what Fermata shows about the cluster, and what exists.
@@ -49,17 +48,6 @@ func (s state) spread() bool {
 	return len(nodes) == guestCount
 }
 
-// machines returns the process IDs of the QEMUs that use files below dir, sorted.
-func machines(dir string) (pids []int, err error) {
-	processes, err := labrun.Using(dir)
-	for _, p := range processes {
-		if p.Name() == result.QEMU {
-			pids = append(pids, p.PID)
-		}
-	}
-	return slices.Sorted(slices.Values(pids)), err
-}
-
 // rest waits until nothing changes any more without a command, and what Fermata shows is true.
 func (b *rig) rest(ctx context.Context) (s state, err error) {
 	err = until(ctx, "the cluster to come to rest", func() (err error) {
@@ -93,7 +81,7 @@ func (b *rig) look(ctx context.Context) (s state, err error) {
 	case s.Recovery.Phase != "", s.State != "running" && s.State != "stopped" && s.State != "broken":
 		return s, fmt.Errorf("the cluster is %s (%s), its recovery %q", s.State, s.Reason, s.Recovery.Phase)
 	}
-	if s.machines, err = machines(b.lab.Dir); err != nil {
+	if s.machines, err = labrun.Machines(b.lab.Dir); err != nil {
 		return s, err
 	}
 	if !slices.Equal(s.running(), s.machines) {

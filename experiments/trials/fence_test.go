@@ -23,7 +23,7 @@ import (
 	"fermata/protocol/fencing"
 )
 
-var partitions = flag.Int("partitions", 0, "number of further partitions in TestFence_NeverTwoIncarnations, which end at random times")
+var partitions = flag.Int("partitions", 0, "number of further partitions in the tests of fencing, which end at random times")
 
 const fenceLease = 3 * time.Second
 
