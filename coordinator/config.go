@@ -61,6 +61,10 @@ type Config struct {
 	// node of a fenced cluster before that is restarted. Default: nodes only fence themselves.
 	FenceCommand site.Command
 
+	// JobExpiry is how long the checkpoints of an unfinished batch job are kept after its last attempt.
+	// Default 30 days.
+	JobExpiry time.Duration
+
 	// ShutdownGrace is how long calls in flight may take to end once Run's context has
 	// ended. Their rounds are aborted, and the guests keep running. Default 10s.
 	ShutdownGrace time.Duration
@@ -93,6 +97,9 @@ const minLeaseTTL = time.Second
 func (c *Config) applyDefaults() {
 	if c.NodeLeaseTTL == 0 {
 		c.NodeLeaseTTL = 10 * time.Second
+	}
+	if c.JobExpiry == 0 {
+		c.JobExpiry = 30 * 24 * time.Hour
 	}
 	if c.ShutdownGrace == 0 {
 		c.ShutdownGrace = 10 * time.Second
@@ -153,6 +160,9 @@ func (c *Config) Validate() error {
 	}
 	if c.NodeLeaseTTL != 0 && c.NodeLeaseTTL < minLeaseTTL {
 		errs = append(errs, fmt.Errorf("node_lease_ttl: %s, want at least %s", c.NodeLeaseTTL, minLeaseTTL))
+	}
+	if c.JobExpiry < 0 {
+		errs = append(errs, fmt.Errorf("job_expiry: negative (%s)", c.JobExpiry))
 	}
 	if c.ShutdownGrace < 0 {
 		errs = append(errs, fmt.Errorf("shutdown_grace: negative (%s)", c.ShutdownGrace))

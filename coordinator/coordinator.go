@@ -45,6 +45,7 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
+	"fermata/coordinator/job"
 	"fermata/coordinator/keeper"
 	"fermata/coordinator/nodeadmin"
 	"fermata/coordinator/nodeconn"
@@ -92,6 +93,7 @@ type leadership struct {
 	keeper     *keeper.Keeper
 	history    *history.History
 	admin      nodeadmin.Admin
+	jobs       *job.Jobs
 }
 
 // New checks cfg and returns a coordinator. Nothing is opened before Run.
@@ -294,8 +296,11 @@ func (c *Coordinator) serverOptions(calls context.Context) []grpc.ServerOption {
 			ctx, cancel := joined(stream.Context(), calls)
 			defer cancel()
 			return c.suggest(ctx, handler(srv, &joinedStream{ServerStream: stream, ctx: ctx}))
-		}))
+		}),
+		grpc.ChainUnaryInterceptor(c.guard().Unary), grpc.ChainStreamInterceptor(c.guard().Stream))
 }
+
+func (c *Coordinator) guard() job.Guard { return job.Guard{Store: c.store, Deployer: c.deployer} }
 
 // joinedStream replaces the context of a stream.
 type joinedStream struct {
@@ -361,8 +366,12 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 		Term: t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
 		History: l.history, FenceCommand: c.cfg.FenceCommand, LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
 	})
+	l.jobs = &job.Jobs{
+		Guard: c.guard(), Term: t, Nodes: l.nodes, Operations: l.operations, Archive: c.archive, Status: c.status,
+		History: l.history, Clock: c.cfg.Clock, Expiry: c.cfg.JobExpiry, Wake: func(cluster string) { l.keeper.Look(cluster) },
+	}
 	l.keeper = keeper.New(keeper.Config{
-		Term: t, Store: c.store, Operations: l.operations, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
+		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
 	})
 	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
 	if err := l.nodes.Inherit(ctx); err != nil {

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/coordinator/inventory"
+	"fermata/coordinator/job"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
@@ -95,6 +96,9 @@ func (s *operatorServer) CreateCluster(ctx context.Context, req *api.CreateClust
 }
 
 func (s *operatorServer) ListClusters(ctx context.Context, _ *api.ListClustersRequest) (*api.ListClustersReply, error) {
+	if job.Calls(ctx) {
+		return s.listOwn(ctx)
+	}
 	clusters, err := s.c.status.Clusters(ctx)
 	if err != nil {
 		return nil, err
@@ -237,7 +241,12 @@ func (s *operatorServer) Restart(req *api.RestartRequest, stream grpc.ServerStre
 func (s *operatorServer) ListNodes(ctx context.Context, _ *api.ListNodesRequest) (*api.ListNodesReply, error) {
 	// Only the leader knows when each node was last seen. Clients also use this call to find
 	// the leader.
-	return led(ctx, s.c, func(ctx context.Context, _ *leadership) (*api.ListNodesReply, error) { return s.c.status.Nodes(ctx) })
+	return led(ctx, s.c, func(ctx context.Context, _ *leadership) (*api.ListNodesReply, error) {
+		if job.Calls(ctx) {
+			return &api.ListNodesReply{}, nil
+		}
+		return s.c.status.Nodes(ctx)
+	})
 }
 
 func (s *operatorServer) GetNode(ctx context.Context, req *api.GetNodeRequest) (*api.NodeInfo, error) {
@@ -304,7 +313,7 @@ func (s *operatorServer) checkInHistory(ctx context.Context, cluster string) err
 	if err := store.CheckName("cluster", cluster); err != nil {
 		return err
 	}
-	_, missing := s.c.store.Cluster(ctx, cluster)
+	_, missing := s.c.store.Outline(ctx, cluster)
 	if !errors.Is(missing, store.ErrNotFound) {
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"fermata/coordinator/job"
 	"fermata/coordinator/store"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -16,7 +17,7 @@ const suggestBudget = 2 * time.Second
 // suggest adds a similar cluster name as a hint if err says that a cluster does not exist.
 func (c *Coordinator) suggest(ctx context.Context, err error) error {
 	var missing *store.Missing
-	if !errors.As(err, &missing) || missing.What != "cluster" || fault.HintOf(err) != "" {
+	if !errors.As(err, &missing) || missing.What != "cluster" || fault.HintOf(err) != "" || job.Calls(ctx) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), suggestBudget)

@@ -112,7 +112,7 @@ func (a *Agent) assemble(p parts) {
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
 		Plane:  p.plane, Process: p.process, Fencer: fencer.New(a.log),
 	}
-	rules := hostfile.Rules{Allowed: a.cfg.AllowedPaths, Reserved: []string{a.cfg.StateDir, a.cfg.MemoryDir}}
+	rules := hostfile.Rules{Allowed: a.cfg.AllowedPaths, Reserved: []string{a.cfg.StateDir, a.cfg.MemoryDir, string(a.cfg.Jobs)}}
 	background := pacer.New(a.host.Processes)
 	if a.cfg.NoPacing {
 		background = pacer.Off()
@@ -132,7 +132,7 @@ func (a *Agent) assemble(p parts) {
 	a.keeper = lifecycle.New(lifecycle.Config{
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Bases: basecache.New(filepath.Join(a.cfg.StateDir, "images"), a.host.GuestsDir(), a.log), Lazy: a.lazy,
-		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail,
+		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail, Jobs: a.cfg.Jobs, JobBridges: a.cfg.JobBridges,
 	})
 }
 
@@ -292,6 +292,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	g.Go(func() error { return a.register(gctx) })
 	for _, work := range []func(context.Context){
 		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls, a.keeper.Bases.Run,
+		a.watchJobs,
 	} {
 		g.Go(func() error {
 			work(gctx)

@@ -15,6 +15,7 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
+	"fermata/nodeagent/admission"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/address"
@@ -64,6 +65,9 @@ type Config struct {
 	// Bridges maps the names that specifications use to the Linux bridges of this node that
 	// clusters may be connected to. If empty, clusters have no way out of this node.
 	Bridges map[string]string
+
+	Jobs       admission.Dir // where the hooks of a batch system admit jobs. Default: admission.DefaultDir
+	JobBridges []string      // names of the Bridges that jobs may use
 
 	QEMU string // QEMU binary. Default: qemu-system-x86_64
 	// QEMUUser is the user that QEMU runs as. The user needs no permission on any file. With root,
@@ -126,6 +130,9 @@ func (c *Config) applyDefaults() error {
 	}
 	if c.DrainBudget == 0 {
 		c.DrainBudget = 2 * time.Second
+	}
+	if c.Jobs == "" {
+		c.Jobs = admission.DefaultDir
 	}
 	if c.AllowedPaths == nil {
 		c.AllowedPaths = defaultAllowedPaths
@@ -197,6 +204,11 @@ func (c *Config) Validate() error {
 		errs = append(errs, errors.New("certificate: missing (or ask for plain text on loopback)"))
 	case c.Identity != nil && c.Identity.Peer().Name != c.Name:
 		errs = append(errs, fmt.Errorf("name: %q, but the certificate is for %s", c.Name, c.Identity.Peer()))
+	}
+	for _, name := range c.JobBridges {
+		if _, offered := c.Bridges[name]; !offered {
+			errs = append(errs, fmt.Errorf("job_bridges: %s is not among bridges", name))
+		}
 	}
 	for _, dir := range c.AllowedPaths {
 		if !filepath.IsAbs(dir) {

@@ -14,13 +14,26 @@ import (
 //
 // Preconditions: nothing reads or writes packs.
 func (a *Archive) Retain(ctx context.Context, c store.Cluster, keep prune.Retention) error {
+	return a.prune(ctx, c.Name, keep, func(all []prune.Decision) { spare(c, all) })
+}
+
+// Discard deletes all checkpoints of a cluster, and frees their data.
+//
+// Preconditions: nothing reads or writes packs.
+func (a *Archive) Discard(ctx context.Context, cluster string) error {
+	return a.prune(ctx, cluster, prune.Retention{}, func(all []prune.Decision) {
+		for i := range all {
+			all[i].Keep = false
+		}
+	})
+}
+
+// prune deletes checkpoints of a cluster. revise may change what the rules have decided.
+func (a *Archive) prune(ctx context.Context, cluster string, keep prune.Retention, revise func([]prune.Decision)) error {
 	if err := a.CheckOwner(ctx); err != nil {
 		return err
 	}
-	cluster := c.Name
-	plan, err := prune.NewPlan(ctx, a.storage(ctx), prune.Options{
-		Retention: keep, Clusters: []string{cluster}, Spare: func(all []prune.Decision) { spare(c, all) },
-	})
+	plan, err := prune.NewPlan(ctx, a.storage(ctx), prune.Options{Retention: keep, Clusters: []string{cluster}, Spare: revise})
 	if err != nil {
 		return fmt.Errorf("delete old checkpoints of cluster %s: %w", cluster, err)
 	}

@@ -20,6 +20,7 @@ import (
 type Wishes struct {
 	On    map[string]string // node for each guest
 	Nodes []string          // the only nodes to use; empty: all
+	Job   *api.Job          // in which the guests run, so that only its nodes are used; nil: none
 }
 
 // AsPinned returns the wish that pinned guests stay where they are. An operator may have placed them on
@@ -51,14 +52,24 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 	var nodes []placement.Node
 	var cordoned []string
 	for _, v := range seen.Usable() {
+		if w.Job != nil && !v.Info.Hosts(w.Job) {
+			continue
+		}
 		if v.Info.GetCordon() != "" {
 			cordoned = append(cordoned, v.Info.GetName())
 			continue
 		}
-		nodes = append(nodes, room(v, s.Name))
+		n := room(v, s.Name)
+		if w.Job != nil {
+			n.VCPUs = 0 // the batch system has given the job its share of each node
+		}
+		nodes = append(nodes, n)
 		if len(w.Nodes) == 0 || slices.Contains(w.Nodes, v.Info.GetName()) {
 			infos = append(infos, v.Info)
 		}
+	}
+	if w.Job != nil && len(nodes) == 0 {
+		return l, fault.New(fault.Unavailable, "place guests of cluster %s: all nodes of %s are silent or cordoned", s.Name, w.Job.Text())
 	}
 	cannot, err := unfit(s, infos, w.On)
 	if err != nil {
@@ -89,7 +100,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 	for _, a := range plan {
 		l.Where[a.Guest] = a.Node
 	}
-	l.Parts = split(s, seen, l.Where)
+	l.Parts = split(s, seen, l.Where, w.Job)
 	return l, joinOutside(s, seen, l.Parts)
 }
 
@@ -122,9 +133,10 @@ func joinOutside(s *spec.Spec, seen inventory.Nodes, parts []deploy.Part) error 
 
 // split returns one part per node, sorted by node name, with the guests in the order of the
 // specification.
-func split(s *spec.Spec, seen inventory.Nodes, where map[string]string) []deploy.Part {
+func split(s *spec.Spec, seen inventory.Nodes, where map[string]string, job *api.Job) []deploy.Part {
 	byNode := map[string][]*api.GuestSpec{}
 	for _, g := range s.GuestSpecs() {
+		g.Job = job
 		byNode[where[g.GetName()]] = append(byNode[where[g.GetName()]], g)
 	}
 	var parts []deploy.Part

@@ -67,6 +67,7 @@ type Agent struct {
 	uncopied    uint64                       // bytes that the disks of each guest lack; guarded by mu
 	withheld    []*api.SupersededIncarnation // by the latest registration; guarded by mu
 	replaced    string                       // firmware that images lack; guarded by mu
+	jobs        []*api.Job                   // guarded by mu
 	missing     string                       // other memory that images lack; guarded by mu
 }
 
@@ -370,6 +371,27 @@ func (a *Agent) PeerCards(name string) (n int) {
 	return n
 }
 
+// BeginJob makes the node report an attempt, in place of others of its job.
+func (a *Agent) BeginJob(attempt *api.Job) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.jobs = append(slices.DeleteFunc(a.jobs, attempt.Same), attempt)
+}
+
+// EndJob undoes BeginJob, and destroys the job's guests.
+func (a *Agent) EndJob(job *api.Job) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.jobs = slices.DeleteFunc(a.jobs, job.Same)
+	for _, c := range a.clusters {
+		for _, g := range c.guests {
+			if g.spec.GetJob().Same(job) {
+				c.destroy()
+			}
+		}
+	}
+}
+
 // Lose drops all guests, like a machine that has lost power.
 func (a *Agent) Lose() {
 	a.mu.Lock()
@@ -382,8 +404,8 @@ func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	info := &api.NodeInfo{
-		Features: api.Features(),
-		Name:     a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
+		Features: api.Features(), Jobs: slices.Clone(a.jobs),
+		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation),
 	}

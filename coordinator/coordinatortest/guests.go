@@ -164,6 +164,9 @@ func (a *Agent) addGuests(c *cluster, req *api.CreateGuestsRequest, made map[str
 	}
 	var need uint64
 	for _, g := range made {
+		if job := g.spec.GetJob(); job != nil && !(&api.NodeInfo{Jobs: a.jobs}).Hosts(job) {
+			return fault.New(fault.Unavailable, "%s no longer runs on this node", job.Text())
+		}
 		need += g.spec.GetMemoryBytes()
 	}
 	if free := a.cfg.MemoryBytes - a.used(); need > free {

@@ -2,13 +2,15 @@
 // deletes old ones, recovers clusters that have failed, and verifies the repository. The packages schedule
 // and recovery decide when.
 //
-// Each cluster has a goroutine for its checkpoints and one for its recovery. They decide again when the
-// time has come, and whenever an operation on the cluster has ended or its nodes report a change.
+// Each cluster has a goroutine for its checkpoints and one for its recovery; that of a batch job has a
+// third. They decide again when the time has come, and whenever an operation on the cluster has ended or its
+// nodes report a change.
 package keeper
 
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -31,11 +33,18 @@ type Operations interface {
 	Recover(ctx context.Context, failed store.Cluster) error
 }
 
+// Jobs looks after the clusters of batch jobs.
+type Jobs interface {
+	// Tend does one thing that is due, and returns when to call it again.
+	Tend(ctx context.Context, cluster string) (next time.Time, err error)
+}
+
 // Config holds what a Keeper needs. All fields are required.
 type Config struct {
 	Term       *term.Term
 	Store      store.Store
 	Operations Operations
+	Jobs       Jobs
 	Nodes      *inventory.Registry
 	History    *history.History
 	Clock      clockwork.Clock
@@ -87,6 +96,11 @@ var duties = []duty{
 	}},
 }
 
+// jobDuty is the further duty for the cluster of a batch job.
+var jobDuty = duty{"job", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	return func(ctx context.Context) (time.Time, error) { return k.Jobs.Tend(ctx, cluster) }
+}}
+
 // post identifies the goroutine with one duty for one cluster.
 type post struct{ cluster, duty string }
 
@@ -134,7 +148,11 @@ func (k *Keeper) Look(cluster string) {
 		}
 		return
 	}
-	for _, d := range duties {
+	all := duties
+	if store.IsJobCluster(cluster) {
+		all = append(slices.Clone(duties), jobDuty)
+	}
+	for _, d := range all {
 		at := post{cluster, d.name}
 		if waker, known := k.wakers[at]; known {
 			wake(waker)

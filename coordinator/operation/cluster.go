@@ -18,9 +18,12 @@ import (
 
 // CreateCluster registers a cluster without starting it.
 func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterRequest) (c *api.Cluster, err error) {
-	s, canonical, err := readSpec(req.GetSpecYaml())
+	s, canonical, err := spec.Sent(req.GetSpecYaml())
 	if err != nil {
 		return nil, err
+	}
+	if store.IsJobCluster(s.Name) {
+		return nil, fault.New(fault.Invalid, "cluster %s: names of the form job-NUMBER-… are reserved for batch jobs", s.Name)
 	}
 	err = r.History.Run(ctx, &api.Operation{Kind: history.Create, Cluster: s.Name}, func(ctx context.Context) (_ history.Result, err error) {
 		c, err = r.create(ctx, s, canonical)
@@ -54,27 +57,6 @@ func (r *Runner) create(ctx context.Context, s *spec.Spec, canonical []byte) (*a
 	}
 	r.Logger.Info("cluster created", "cluster", s.Name, "guests", len(s.Guests))
 	return r.Status.Cluster(ctx, s.Name)
-}
-
-// readSpec decodes and checks the specification in a request.
-func readSpec(yaml []byte) (s *spec.Spec, canonical []byte, err error) {
-	switch n := len(yaml); {
-	case n == 0:
-		return nil, nil, fault.New(fault.Invalid, "specification: missing")
-	case n > spec.MaxBytes:
-		return nil, nil, fault.New(fault.Invalid, "specification: %d bytes, at most %d", n, spec.MaxBytes)
-	}
-	if s, err = spec.Decode("specification", yaml); err != nil {
-		return nil, nil, err
-	}
-	// Relative paths would refer to the working directory of this process.
-	if err := s.RequireAbsolutePaths(); err != nil {
-		return nil, nil, fault.Wrap(fault.Invalid, err, "")
-	}
-	if canonical, err = s.Encode(); err != nil {
-		return nil, nil, err
-	}
-	return s, canonical, nil
 }
 
 // storeCluster adds the record of a stopped cluster.

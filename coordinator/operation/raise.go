@@ -37,6 +37,7 @@ type raising struct {
 	cluster   string
 	request   request // the operator's, stored for a successor
 	stepClock bool
+	readData  bool // the check reads all data, even if no guests are replaced
 	automatic bool // it is a recovery, which no operator has asked for
 	p         Progress
 	begun     time.Time
@@ -152,7 +153,7 @@ func (r *raising) check(ctx context.Context, tg target) error {
 	for _, note := range tg.Notes {
 		r.p(&api.Event{Step: deploy.StepCheck, Text: note})
 	}
-	if err := r.Deployer.Check(ctx, r.attempt(epoch), tg.Parts, r.replaces(), r.p); err != nil {
+	if err := r.Deployer.Check(ctx, r.attempt(epoch), tg.Parts, r.readData || r.replaces(), r.p); err != nil {
 		return err
 	}
 	return failpoint.Inject(ctx, failpoint.CoordinatorAfterCheck)
@@ -364,7 +365,7 @@ func (r *raising) clear(ctx context.Context, tg target) (unended []string, err e
 	for _, v := range r.seen.Usable() {
 		if slices.ContainsFunc(tg.Parts, func(part deploy.Part) bool { return part.Node.Name == v.Info.GetName() }) {
 			needed = append(needed, v.Place())
-		} else {
+		} else if !store.IsJobCluster(r.cluster) || len(inventory.Nodes{v}.Guests(r.cluster)) > 0 { // a site has many jobs
 			others = append(others, v.Place())
 		}
 	}

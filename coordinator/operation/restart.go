@@ -96,7 +96,8 @@ func (r *Runner) restarting(req *api.RestartRequest, p Progress) (*restart, erro
 		return nil, err
 	}
 	return &restart{req: req, from: from, raising: raising{
-		Runner: r, kind: store.Restart, cluster: req.GetCluster(), request: req, stepClock: req.GetStepClock(), p: p, begun: time.Now(),
+		Runner: r, kind: store.Restart, cluster: req.GetCluster(), request: req, stepClock: req.GetStepClock(), readData: req.GetReadData(),
+		p: p, begun: time.Now(),
 	}}, nil
 }
 
@@ -357,8 +358,12 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 	if err := r.checkClocks(s); err != nil {
 		return nil, err
 	}
+	job, err := r.tenant(ctx)
+	if err != nil {
+		return nil, err
+	}
 	tg := target{spec: m.Spec, checkpoint: epoch, oldest: r.oldest}
-	if tg.Layout, err = assign.Guests(s, r.seen, assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes()}); err != nil {
+	if tg.Layout, err = assign.Guests(s, r.seen, assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}); err != nil {
 		return nil, err
 	}
 	images := make(map[string]*api.GuestImage, len(m.Guests))

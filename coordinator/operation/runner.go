@@ -126,6 +126,9 @@ func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operat
 			return history.Result{}, err
 		}
 		end = release
+		if err = r.checkProviso(ctx, cluster); err != nil {
+			return history.Result{}, err
+		}
 		if err = o.plan(ctx); err == nil {
 			ran = true
 			result, err = o.run(ctx)

@@ -130,7 +130,7 @@ func (s *start) choose(ctx context.Context) error {
 		if err := s.refuseStarted(ctx, c); err != nil {
 			return err
 		}
-		if newest := s.Archive.Newest(ctx, s.cluster); newest != "" {
+		if newest := s.Archive.Newest(ctx, s.cluster); newest != "" && c.Job.ID == "" {
 			s.p(&api.Event{Step: string(store.Start), Text: fmt.Sprintf(
 				"cluster %s has checkpoints; start boots its guests afresh, `fermata restart %s` would go back to %s", s.cluster, s.cluster, newest)})
 		}
@@ -140,11 +140,15 @@ func (s *start) choose(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	job, err := c.Tenant()
+	if err != nil {
+		return err
+	}
 	if s.seen, err = s.Nodes.Inventory(ctx); err != nil {
 		return err
 	}
 	s.target.spec = c.Spec
-	if s.target.Layout, err = assign.Guests(guests, s.seen, assign.Wishes{On: s.req.GetOn()}); err != nil {
+	if s.target.Layout, err = assign.Guests(guests, s.seen, assign.Wishes{On: s.req.GetOn(), Job: job}); err != nil {
 		return err
 	}
 	if err := s.findImages(ctx); err != nil {

@@ -98,7 +98,7 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 }
 
 // endGuests ends the guests of a cluster on the nodes in its record and on every other live
-// node.
+// node. The nodes of a job end its guests themselves, so for those it waits for no lost node, and calls no others.
 func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.Cluster) error {
 	infos, err := r.Store.Nodes(ctx)
 	if err != nil {
@@ -107,7 +107,11 @@ func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.
 	seen := inventory.Registered(infos)
 	targets, unknown := seen.Named(slices.Collect(maps.Values(c.Assignments)))
 	for _, v := range seen {
-		if v.Alive && !slices.Contains(targets, v) {
+		switch i := slices.Index(targets, v); {
+		case c.Job.ID != "" && i >= 0 && r.Nodes.Lost(v.Info.GetName()) != nil:
+			unknown = errors.Join(unknown, fault.New(fault.Unavailable, "node %s %s", v.Info.GetName(), v.Silence()))
+			targets = slices.Delete(targets, i, i+1)
+		case c.Job.ID == "" && i < 0 && v.Alive:
 			targets = append(targets, v)
 		}
 	}

@@ -57,6 +57,25 @@ func Stored(cluster string, canonical []byte) (*Spec, error) {
 	return s, nil
 }
 
+// Sent decodes and checks the specification in a request, and also returns its canonical form.
+func Sent(yaml []byte) (s *Spec, canonical []byte, err error) {
+	switch n := len(yaml); {
+	case n == 0:
+		return nil, nil, fault.New(fault.Invalid, "specification: missing")
+	case n > MaxBytes:
+		return nil, nil, fault.New(fault.Invalid, "specification: %d bytes, at most %d", n, MaxBytes)
+	}
+	if s, err = Decode("specification", yaml); err != nil {
+		return nil, nil, err
+	}
+	// Relative paths would refer to the working directory of this process.
+	if err := s.RequireAbsolutePaths(); err != nil {
+		return nil, nil, fault.Wrap(fault.Invalid, err, "")
+	}
+	canonical, err = s.Encode()
+	return s, canonical, err
+}
+
 // missing reports a required key that is missing.
 func missing(in place, key string) { in.problem("%s is missing", key) }
 

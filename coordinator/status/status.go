@@ -17,6 +17,7 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/nodeconn"
+	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -83,6 +84,9 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.C
 			Name: rec.Name, State: rec.State, Epoch: rec.Epoch, SpecYaml: rec.Spec,
 			Reason: rec.Reason, CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
 		}
+		if out.Job = rec.Job.API(); !rec.Job.Ended.IsZero() {
+			out.JobEndedUnixNs = rec.Job.Ended.UnixNano()
+		}
 		if rec.ShouldRun() {
 			out.DesiredState = api.ClusterState_CLUSTER_STATE_RUNNING
 		}
@@ -100,6 +104,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.C
 			out.State, out.Reason = condition(out.Guests, live)
 		}
 		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
+		out.Schedule.BoundMs = uint64(schedule.Cost(rec, s, schedule.ReadsAll(rec)).Bound().Milliseconds())
 		out.Recovery = recoveryStatus(rec, s.Policies, r.cfg.Clock.Now())
 		out.Leftovers = inventory.Leftovers(rec, infos, live)
 		for _, node := range slices.Sorted(maps.Keys(live)) {

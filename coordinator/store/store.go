@@ -69,6 +69,7 @@ type Cluster struct {
 	Checkpoints Checkpoints
 	Recovery    Recovery
 	Reliability Reliability
+	Job         Job
 }
 
 // Kind is the kind of an operation.

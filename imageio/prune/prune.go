@@ -28,7 +28,7 @@ type Options struct {
 	// Clusters are the clusters that Retention applies to. Nil: all.
 	Clusters []string
 	// Spare is called with the decisions on the checkpoints of each cluster, oldest first. It may
-	// keep further ones. Optional.
+	// change them. Optional.
 	Spare func([]Decision)
 	// CompactBelow is the live fraction, 0 to 1, below which a pack is compacted. 0: no
 	// pack is.

@@ -89,6 +89,7 @@ func (b *Bases) add(files []*api.BaseFile, chain *qemu.Image) {
 
 // Learn identifies the base images of a guest and makes their tables, unless that has been done.
 func (m *Images) Learn(ctx context.Context, cluster string, guest *api.GuestSpec, bases *Bases) error {
+	ctx = As(ctx, guest.GetUser())
 	if !bases.Known() {
 		if _, err := m.Below(ctx, cluster, guest.Name, guest.Disks, bases); err != nil {
 			return err

@@ -91,7 +91,8 @@ func (f *Files) Copy(ctx context.Context, dst io.Writer, path string) error {
 }
 
 func (f *Files) open(ctx context.Context, path string) (*os.File, error) {
-	return call(ctx, f, "open", path, func() (*os.File, error) { return f.rules.open(path) }, f.close)
+	open := func() (*os.File, error) { return f.rules.open(path) }
+	return call(ctx, f, "open", path, func() (*os.File, error) { return openAs(ctx, open) }, f.close)
 }
 
 // openRegular is open without block devices.

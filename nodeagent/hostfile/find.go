@@ -75,8 +75,10 @@ func fileOf(f *api.BaseFile) basefile.File {
 	return basefile.File{Size: int64(f.GetSizeBytes()), SHA256: sum, Path: f.GetPath()}
 }
 
-// Open implements basefile.Finder. It opens only a file whose digest this agent has seen.
+// Open implements basefile.Finder. It opens only a file whose digest this agent has seen. It acts as the
+// agent, because the repository reads only pages that a guest has had.
 func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
+	ctx = As(ctx, nil)
 	was, ok := m.digests.placeOf(f)
 	if !ok {
 		return nil, errors.New("this node has not looked for it yet")
@@ -111,7 +113,7 @@ func (m *Images) Find(ctx context.Context, f basefile.File) error {
 		r.Close()
 		return nil
 	}
-	_, err := m.find(ctx, f, f.Path)
+	_, err := m.find(As(ctx, nil), f, f.Path)
 	return err
 }
 

@@ -133,11 +133,17 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if b.image != nil {
 		cfg.Incoming, cfg.PanicDevice = true, b.saved.HasPanicDevice()
 	}
+	if err := k.Jobs.AddGuest(g.Spec.Job, memDir); err != nil {
+		return err
+	}
 	launched, err := qemu.Launch(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("launch: %w", guest.MachineFault(err))
 	}
 	g.Machine = launched
+	if err := k.joinJob(g); err != nil {
+		return err
+	}
 	return k.Wire.Belongs(g)
 }
 
@@ -163,7 +169,7 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 		Kernel: g.Boot.Kernel, Initrd: g.Boot.Initrd, Cmdline: g.Spec.Cmdline,
 		Disks: disks, NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
 		WatchdogDevice: g.Spec.WatchdogDevice,
-		Dir:            g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec.Name),
+		Dir:            g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,10 @@ import (
 func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report func(*api.CheckGuestsUpdate) error) error {
 	create := req.GetCreate()
 	if err := errors.Join(guest.CheckName("cluster", create.GetCluster()), checkCreate(create)); err != nil {
+		return err
+	}
+	ctx, err := k.asUser(ctx, create)
+	if err != nil {
 		return err
 	}
 	report, stop := withLifeSigns(report)
@@ -135,23 +140,28 @@ func (k *Keeper) noRoom(cluster string, spec *api.GuestSpec, left uint64) error 
 }
 
 func (k *Keeper) checkBridges(req *api.CreateGuestsRequest) error {
-	wanted := map[string]bool{}
-	for _, u := range req.Uplinks {
-		wanted[u.GetBridge()] = true
-	}
-	for _, g := range req.Guests {
-		for _, n := range g.Nics {
-			if n.Bridge != "" {
-				wanted[n.Bridge] = true
-			}
-		}
-	}
 	var errs []error
-	for bridge := range wanted {
+	for _, bridge := range bridgesOf(req) {
 		_, err := k.Wire.Bridge(bridge)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// bridgesOf returns the bridges that the uplinks and cards of a request use, each once.
+func bridgesOf(req *api.CreateGuestsRequest) (names []string) {
+	for _, u := range req.Uplinks {
+		names = append(names, u.GetBridge())
+	}
+	for _, g := range req.Guests {
+		for _, n := range g.Nics {
+			if n.Bridge != "" {
+				names = append(names, n.Bridge)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // guestCheck checks whether one guest could be created.

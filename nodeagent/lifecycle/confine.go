@@ -1,19 +1,19 @@
 package lifecycle
 
 import (
-	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/cgroup"
+	"fermata/protocol/api"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/uffd"
@@ -34,18 +34,21 @@ type Jail struct {
 }
 
 // of returns the confinement of one guest.
-func (j Jail) of(cluster, guest string) qemu.Confinement {
+func (j Jail) of(cluster string, guest *api.GuestSpec) qemu.Confinement {
 	c := j.Confinement
+	if u := guest.GetUser(); u != nil {
+		c.UID, c.GID, c.Steadfast = u.Uid, u.Gid, true
+	}
 	if j.cgroups != "" {
-		c.Cgroup = filepath.Join(j.cgroups, cluster+"."+guest)
+		c.Cgroup = filepath.Join(j.cgroups, cluster+"."+guest.GetName())
 	}
 	return c
 }
 
 // NewJail determines how QEMU can be confined on this host, and logs what is not possible. user and
-// cgroup are QEMUUser and Cgroup of nodeagent.Config, and may be empty.
-func NewJail(user, cgroup string, info probe.Info, log hclog.Logger) (Jail, error) {
-	j := Jail{ours: cgroup == ""}
+// cgroups are QEMUUser and Cgroup of nodeagent.Config, and may be empty.
+func NewJail(user, cgroups string, info probe.Info, log hclog.Logger) (Jail, error) {
+	j := Jail{ours: cgroups == ""}
 	if os.Geteuid() == 0 {
 		uid, gid, err := qemuUser(user)
 		if err != nil {
@@ -60,7 +63,7 @@ func NewJail(user, cgroup string, info probe.Info, log hclog.Logger) (Jail, erro
 		log.Warn("QEMU was built without seccomp; it runs without a system call filter", "qemu", info.Binary)
 	}
 	var err error
-	if j.cgroups, err = cgroupsFor(cgroup); err != nil {
+	if j.cgroups, err = cgroupsFor(cgroups); err != nil {
 		if !j.ours {
 			return Jail{}, fmt.Errorf("cgroup: %w", err)
 		}
@@ -146,43 +149,13 @@ func cgroupsFor(configured string) (string, error) {
 // ownCgroup returns the mount point of the cgroup2 file system, and the directory of this process's
 // cgroup in it.
 func ownCgroup() (mount, own string, err error) {
-	mount, root, err := cgroupMount("/proc/self/mountinfo")
-	if err != nil {
-		return "", "", err
-	}
-	b, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return "", "", err
-	}
-	for line := range strings.Lines(string(b)) {
-		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			return mount, filepath.Join(mount, strings.TrimPrefix(path, root)), nil
+	groups, err := cgroup.Of(os.Getpid())
+	for _, g := range groups {
+		if g.Unified {
+			return g.Mount, g.Dir, nil
 		}
 	}
-	return "", "", errors.New("this process has no cgroup of version 2")
-}
-
-// cgroupMount returns the mount point of the first cgroup2 file system, and which of its
-// directories is mounted there. These are fields 5 and 4 of a line; the type follows a dash
-// (proc_pid_mountinfo(5)).
-func cgroupMount(mountinfo string) (mount, root string, err error) {
-	f, err := os.Open(mountinfo)
-	if err != nil {
-		return "", "", err
-	}
-	defer f.Close()
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		before, after, _ := strings.Cut(lines.Text(), " - ")
-		fields := strings.Fields(before)
-		if strings.HasPrefix(after, "cgroup2 ") && len(fields) > 4 {
-			return fields[4], strings.TrimSuffix(fields[3], "/"), nil
-		}
-	}
-	if err := lines.Err(); err != nil {
-		return "", "", err
-	}
-	return "", "", fmt.Errorf("no cgroup2 file system is mounted: %w", fs.ErrNotExist)
+	return "", "", cmp.Or(err, errors.New("no cgroup2 file system is mounted"))
 }
 
 // delegated reports whether a service manager has delegated a cgroup to the agent. systemd marks

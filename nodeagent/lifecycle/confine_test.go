@@ -14,25 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestCgroupMount(t *testing.T) {
-	for name, c := range map[string]struct{ mountinfo, mount, root string }{
-		"unified": {"30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n", "/sys/fs/cgroup", ""},
-		"hybrid": {"31 30 0:27 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n" +
-			"32 30 0:28 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n", "/sys/fs/cgroup/unified", ""},
-		"container": {"30 23 0:26 /system.slice/c1 /sys/fs/cgroup ro - cgroup2 cgroup rw\n", "/sys/fs/cgroup", "/system.slice/c1"},
-		"none":      {"31 30 0:27 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n", "", ""},
-	} {
-		path := filepath.Join(t.TempDir(), "mountinfo")
-		if err := os.WriteFile(path, []byte(c.mountinfo), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		mount, root, err := cgroupMount(path)
-		if mount != c.mount || root != c.root || (err == nil) != (c.mount != "") {
-			t.Errorf("%s: mount point %q, root %q, %v; want %q and %q", name, mount, root, err, c.mount, c.root)
-		}
-	}
-}
-
 func TestCgroupsFor(t *testing.T) {
 	if dir, err := cgroupsFor(NoCgroup); dir != "" || err != nil {
 		t.Errorf("cgroupsFor(%q) = %q, %v, want no directory", NoCgroup, dir, err)

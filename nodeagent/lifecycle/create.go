@@ -33,8 +33,12 @@ func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err := checkCreate(req); err != nil {
 		return err
 	}
+	ctx, err := k.asUser(ctx, req)
+	if err != nil {
+		return err
+	}
 	defer k.Lazy.Yield()()
-	err := k.create(ctx, req, report)
+	err = k.create(ctx, req, report)
 	if errors.Is(err, unix.ENOSPC) { // Check counts the space of unused base images as free
 		if freed, _ := k.Bases.Evict(0, storedBases(req)); freed > 0 {
 			return k.create(ctx, req, report)

@@ -83,6 +83,9 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	if err := k.Host.RemoveFiles(c.Name, g.Spec.Name); err != nil {
 		return err
 	}
+	if err := k.Jobs.RemoveGuest(g.Spec.Job, k.Host.MemoryPath(c.Name, g.Spec.Name)); err != nil {
+		return err
+	}
 	k.Lazy.Forget(ctx)
 	if err := k.Host.Journal.DeleteGuest(c.Name, g.Spec.Name); err != nil {
 		return err

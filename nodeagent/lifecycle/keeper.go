@@ -7,6 +7,7 @@ import (
 	"errors"
 	"sync"
 
+	"fermata/nodeagent/admission"
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
@@ -30,6 +31,9 @@ type Config struct {
 	Binary  string     // path of the QEMU binary
 	QEMU    probe.Info // what that binary supports
 	Jail    Jail
+
+	Jobs       admission.Dir
+	JobBridges []string // those that jobs may use
 }
 
 // Keeper manages the guests of a node from their creation to their end.

@@ -152,6 +152,13 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, mem.Offset, int64(mem.Size)); err != nil {
 		return fmt.Errorf("clear memory file: %w", err)
 	}
+	if b.guest.Spec.Job != nil {
+		dst, err := throughProcess(b.guest.Machine.PID(), f, mem)
+		if err != nil {
+			return err
+		}
+		return b.readObject(ctx, obj, dst)
+	}
 	var fs unix.Statfs_t
 	if err := unix.Fstatfs(int(f.Fd()), &fs); err != nil {
 		return fmt.Errorf("stat memory file: %w", err)

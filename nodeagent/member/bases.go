@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"fermata/nodeagent/hostfile"
 )
 
 // recheckBudget bounds how long the preparation of a round may read base images. That is enough for
@@ -20,7 +22,7 @@ func (s *session) recheckBases(ctx context.Context, g *guestCut) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckBudget)
 	defer cancel()
-	if _, err := s.node.Images.Below(ctx, g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return nil

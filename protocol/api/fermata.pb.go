@@ -511,6 +511,311 @@ func (Outside) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
+// Job is one attempt of a batch job: the time from its launch until it ends or is requeued.
+type Job struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`         // of its user; never 0
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`            // that the batch system has given it
+	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"` // when the attempt began, in milliseconds since 1970; a later one replaces earlier ones
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Job) Reset() {
+	*x = Job{}
+	mi := &file_fermata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Job) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Job) ProtoMessage() {}
+
+func (x *Job) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Job.ProtoReflect.Descriptor instead.
+func (*Job) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Job) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *Job) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Job) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+type BeginAttemptRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`                           // distinguishes the clusters of a user
+	SpecYaml      []byte                 `protobuf:"bytes,2,opt,name=spec_yaml,json=specYaml,proto3" json:"spec_yaml,omitempty"` // its name is replaced
+	Every         string                 `protobuf:"bytes,3,opt,name=every,proto3" json:"every,omitempty"`                       // as in CheckpointSchedule; empty: as the specification says, or "auto"
+	Fresh         bool                   `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`                      // boot the guests even if there are checkpoints
+	Nodes         uint32                 `protobuf:"varint,5,opt,name=nodes,proto3" json:"nodes,omitempty"`                      // the call fails with class unavailable until so many nodes report the attempt
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginAttemptRequest) Reset() {
+	*x = BeginAttemptRequest{}
+	mi := &file_fermata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginAttemptRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginAttemptRequest) ProtoMessage() {}
+
+func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginAttemptRequest.ProtoReflect.Descriptor instead.
+func (*BeginAttemptRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *BeginAttemptRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *BeginAttemptRequest) GetSpecYaml() []byte {
+	if x != nil {
+		return x.SpecYaml
+	}
+	return nil
+}
+
+func (x *BeginAttemptRequest) GetEvery() string {
+	if x != nil {
+		return x.Every
+	}
+	return ""
+}
+
+func (x *BeginAttemptRequest) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
+func (x *BeginAttemptRequest) GetNodes() uint32 {
+	if x != nil {
+		return x.Nodes
+	}
+	return 0
+}
+
+type EndAttemptRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Finished      bool                   `protobuf:"varint,1,opt,name=finished,proto3" json:"finished,omitempty"` // the work is done, so the cluster and its checkpoints are deleted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndAttemptRequest) Reset() {
+	*x = EndAttemptRequest{}
+	mi := &file_fermata_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndAttemptRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndAttemptRequest) ProtoMessage() {}
+
+func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndAttemptRequest.ProtoReflect.Descriptor instead.
+func (*EndAttemptRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *EndAttemptRequest) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
+}
+
+type EndAttemptReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndAttemptReply) Reset() {
+	*x = EndAttemptReply{}
+	mi := &file_fermata_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndAttemptReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndAttemptReply) ProtoMessage() {}
+
+func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
+func (*EndAttemptReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{3}
+}
+
+type EndJobRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // attempts that began later than its attempt are not ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndJobRequest) Reset() {
+	*x = EndJobRequest{}
+	mi := &file_fermata_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndJobRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndJobRequest) ProtoMessage() {}
+
+func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndJobRequest.ProtoReflect.Descriptor instead.
+func (*EndJobRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EndJobRequest) GetJob() *Job {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+type EndJobReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndJobReply) Reset() {
+	*x = EndJobReply{}
+	mi := &file_fermata_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndJobReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndJobReply) ProtoMessage() {}
+
+func (x *EndJobReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndJobReply.ProtoReflect.Descriptor instead.
+func (*EndJobReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EndJobReply) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
 type CreateClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SpecYaml      []byte                 `protobuf:"bytes,1,opt,name=spec_yaml,json=specYaml,proto3" json:"spec_yaml,omitempty"` // cluster specification, at most 1 MiB
@@ -520,7 +825,7 @@ type CreateClusterRequest struct {
 
 func (x *CreateClusterRequest) Reset() {
 	*x = CreateClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +837,7 @@ func (x *CreateClusterRequest) String() string {
 func (*CreateClusterRequest) ProtoMessage() {}
 
 func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +850,7 @@ func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateClusterRequest.ProtoReflect.Descriptor instead.
 func (*CreateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{0}
+	return file_fermata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CreateClusterRequest) GetSpecYaml() []byte {
@@ -563,7 +868,7 @@ type ListClustersRequest struct {
 
 func (x *ListClustersRequest) Reset() {
 	*x = ListClustersRequest{}
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +880,7 @@ func (x *ListClustersRequest) String() string {
 func (*ListClustersRequest) ProtoMessage() {}
 
 func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +893,7 @@ func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersRequest.ProtoReflect.Descriptor instead.
 func (*ListClustersRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 type ListClustersReply struct {
@@ -600,7 +905,7 @@ type ListClustersReply struct {
 
 func (x *ListClustersReply) Reset() {
 	*x = ListClustersReply{}
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -612,7 +917,7 @@ func (x *ListClustersReply) String() string {
 func (*ListClustersReply) ProtoMessage() {}
 
 func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -625,7 +930,7 @@ func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersReply.ProtoReflect.Descriptor instead.
 func (*ListClustersReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListClustersReply) GetClusters() []*Cluster {
@@ -644,7 +949,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +961,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +974,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -690,7 +995,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +1007,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +1020,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -748,7 +1053,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -760,7 +1065,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -773,7 +1078,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -792,7 +1097,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +1109,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +1122,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -835,7 +1140,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +1152,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +1165,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{13}
 }
 
 type SetScheduleRequest struct {
@@ -873,7 +1178,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +1190,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +1203,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -928,7 +1233,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1245,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1258,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{9}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -991,7 +1296,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1003,7 +1308,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1321,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{10}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -1064,13 +1369,14 @@ type ScheduleStatus struct {
 	CostMs        uint64                 `protobuf:"varint,5,opt,name=cost_ms,json=costMs,proto3" json:"cost_ms,omitempty"`               // how long a checkpoint takes until it is durable, on average; 0: unknown
 	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                         // automatic checkpoints that have failed in a row since the newest checkpoint
 	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the latest automatic checkpoint failed or was missed; empty: neither
+	BoundMs       uint64                 `protobuf:"varint,8,opt,name=bound_ms,json=boundMs,proto3" json:"bound_ms,omitempty"`            // time until the next checkpoint is durable that is rarely exceeded, by the cost model
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1388,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1401,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -1147,6 +1453,13 @@ func (x *ScheduleStatus) GetReason() string {
 	return ""
 }
 
+func (x *ScheduleStatus) GetBoundMs() uint64 {
+	if x != nil {
+		return x.BoundMs
+	}
+	return 0
+}
+
 type SetRecoveryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1157,7 +1470,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1169,7 +1482,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1182,7 +1495,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -1215,7 +1528,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1227,7 +1540,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1240,7 +1553,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -1301,7 +1614,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1313,7 +1626,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1326,7 +1639,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -1408,7 +1721,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1420,7 +1733,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1433,7 +1746,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -1508,7 +1821,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1833,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1846,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -1551,7 +1864,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1876,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1889,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 type ListCheckpointsRequest struct {
@@ -1588,7 +1901,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1913,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1926,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -1632,7 +1945,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1957,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1970,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -1676,7 +1989,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +2001,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +2014,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -1720,7 +2033,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1732,7 +2045,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1745,7 +2058,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -1764,7 +2077,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +2089,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +2102,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -1808,7 +2121,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +2133,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +2146,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -1853,13 +2166,14 @@ type RestartRequest struct {
 	Rollback      bool                   `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`                                                              // allow a running cluster, and end its guests first
 	StepClock     bool                   `protobuf:"varint,7,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`                                           // set the guests' clocks before they receive any frame
 	Disks         DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	ReadData      bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"` // the nodes read all data during their check, which also fills their page caches
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1871,7 +2185,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1884,7 +2198,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -1943,6 +2257,13 @@ func (x *RestartRequest) GetDisks() DiskLoading {
 	return DiskLoading_DISK_LOADING_AUTO
 }
 
+func (x *RestartRequest) GetReadData() bool {
+	if x != nil {
+		return x.ReadData
+	}
+	return false
+}
+
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1951,7 +2272,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1963,7 +2284,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1976,7 +2297,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 type ListNodesReply struct {
@@ -1988,7 +2309,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +2321,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +2334,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -2032,7 +2353,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2365,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2378,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -2078,7 +2399,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2090,7 +2411,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2103,7 +2424,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -2137,7 +2458,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2149,7 +2470,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2483,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -2189,7 +2510,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2522,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2535,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -2242,7 +2563,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2254,7 +2575,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2267,7 +2588,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -2300,7 +2621,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2633,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2646,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -2343,7 +2664,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2676,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2689,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 type ReadHistoryRequest struct {
@@ -2383,7 +2704,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2716,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2729,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -2449,7 +2770,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2461,7 +2782,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2474,7 +2795,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -2508,7 +2829,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2841,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2854,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -2612,7 +2933,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +2945,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +2958,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Operation) GetId() string {
@@ -2727,7 +3048,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2739,7 +3060,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2752,7 +3073,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -2778,7 +3099,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +3111,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +3124,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -2823,7 +3144,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2835,7 +3156,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +3169,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -2874,7 +3195,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2886,7 +3207,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2899,7 +3220,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -2921,7 +3242,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3254,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3267,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -2987,7 +3308,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3320,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3333,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3039,7 +3360,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3372,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3385,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -3092,7 +3413,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3104,7 +3425,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3117,7 +3438,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -3156,7 +3477,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3489,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3502,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -3258,7 +3579,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3591,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3604,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Event) GetStep() string {
@@ -3425,17 +3746,19 @@ type Cluster struct {
 	CreatedUnixNs int64                  `protobuf:"varint,7,opt,name=created_unix_ns,json=createdUnixNs,proto3" json:"created_unix_ns,omitempty"`
 	Uplinks       []*UplinkStatus        `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`
 	// leftovers are guests of an earlier incarnation of the cluster that still exist on a node.
-	Leftovers     []*GuestStatus  `protobuf:"bytes,9,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
-	Schedule      *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                                                           // absent if the coordinator is too old to have schedules
-	DesiredState  ClusterState    `protobuf:"varint,11,opt,name=desired_state,json=desiredState,proto3,enum=fermata.v1.ClusterState" json:"desired_state,omitempty"` // running or stopped: what the operator's latest command has asked for
-	Recovery      *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Leftovers      []*GuestStatus  `protobuf:"bytes,9,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
+	Schedule       *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                                                           // absent if the coordinator is too old to have schedules
+	DesiredState   ClusterState    `protobuf:"varint,11,opt,name=desired_state,json=desiredState,proto3,enum=fermata.v1.ClusterState" json:"desired_state,omitempty"` // running or stopped: what the operator's latest command has asked for
+	Recovery       *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Job            *Job            `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`                                                  // that has the cluster, or had it last; absent if the cluster belongs to no job
+	JobEndedUnixNs int64           `protobuf:"varint,14,opt,name=job_ended_unix_ns,json=jobEndedUnixNs,proto3" json:"job_ended_unix_ns,omitempty"` // 0 while that job runs
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3770,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3783,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Cluster) GetName() string {
@@ -3547,6 +3870,20 @@ func (x *Cluster) GetRecovery() *RecoveryStatus {
 	return nil
 }
 
+func (x *Cluster) GetJob() *Job {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *Cluster) GetJobEndedUnixNs() int64 {
+	if x != nil {
+		return x.JobEndedUnixNs
+	}
+	return 0
+}
+
 type GuestStatus struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3569,7 +3906,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3918,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3931,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -3715,7 +4052,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3727,7 +4064,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3740,7 +4077,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NICStatus) GetName() string {
@@ -3872,7 +4209,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3884,7 +4221,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,7 +4234,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -4148,7 +4485,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4160,7 +4497,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4173,7 +4510,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GuestReport) GetName() string {
@@ -4471,7 +4808,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4483,7 +4820,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4496,7 +4833,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DiskReport) GetName() string {
@@ -4566,7 +4903,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4915,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4928,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -4698,7 +5035,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4710,7 +5047,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +5060,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -4777,7 +5114,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +5126,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4802,7 +5139,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -4858,7 +5195,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +5207,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +5220,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Damage) GetObject() string {
@@ -4933,13 +5270,14 @@ type NodeInfo struct {
 	Features      []string `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty"`
 	Cordon        string   `protobuf:"bytes,21,opt,name=cordon,proto3" json:"cordon,omitempty"`     // why no guests are placed on the node; empty: they may be. Only the coordinator sets it
 	Isolated      []string `protobuf:"bytes,22,rep,name=isolated,proto3" json:"isolated,omitempty"` // clusters whose guests the node has isolated, because its lease has expired
+	Jobs          []*Job   `protobuf:"bytes,23,rep,name=jobs,proto3" json:"jobs,omitempty"`         // that may have guests on the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5289,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5302,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -5121,6 +5459,13 @@ func (x *NodeInfo) GetIsolated() []string {
 	return nil
 }
 
+func (x *NodeInfo) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
 type QEMUSupport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5132,7 +5477,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5144,7 +5489,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5157,7 +5502,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -5187,7 +5532,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5199,7 +5544,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5212,7 +5557,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -5259,7 +5604,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5616,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5629,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -5355,7 +5700,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5367,7 +5712,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5380,7 +5725,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -5412,7 +5757,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5424,7 +5769,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5437,7 +5782,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -5474,7 +5819,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5831,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5844,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -5537,7 +5882,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5549,7 +5894,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +5907,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -5587,7 +5932,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5944,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5957,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -5638,13 +5983,15 @@ type GuestSpec struct {
 	ExcludedMemory []*MemoryRange `protobuf:"bytes,15,rep,name=excluded_memory,json=confidential,proto3" json:"excluded_memory,omitempty"`
 	WatchdogDevice bool           `protobuf:"varint,16,opt,name=watchdog_device,json=watchdogDevice,proto3" json:"watchdog_device,omitempty"` // the guest has a watchdog device, which ends it if it hangs
 	Hooks          *GuestHooks    `protobuf:"bytes,17,opt,name=hooks,proto3" json:"hooks,omitempty"`                                          // absent: none
+	Job            *Job           `protobuf:"bytes,18,opt,name=job,proto3" json:"job,omitempty"`                                              // in which the guest runs; absent: none
+	User           *User          `protobuf:"bytes,19,opt,name=user,proto3" json:"user,omitempty"`                                            // of that job; only the agent sets it
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5656,7 +6003,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5669,7 +6016,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -5791,6 +6138,81 @@ func (x *GuestSpec) GetHooks() *GuestHooks {
 	return nil
 }
 
+func (x *GuestSpec) GetJob() *Job {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *GuestSpec) GetUser() *User {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+// User holds the credentials of a user on a node.
+type User struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
+	Groups        []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *User) Reset() {
+	*x = User{}
+	mi := &file_fermata_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *User) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*User) ProtoMessage() {}
+
+func (x *User) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use User.ProtoReflect.Descriptor instead.
+func (*User) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *User) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *User) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *User) GetGroups() []uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
 // GuestHooks quiesce a guest around each cut, through its guest agent.
 type GuestHooks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5805,7 +6227,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +6239,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +6252,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -5879,7 +6301,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5891,7 +6313,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5904,7 +6326,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -5956,7 +6378,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5968,7 +6390,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5981,7 +6403,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -6090,7 +6512,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6102,7 +6524,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6115,7 +6537,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *NICSpec) GetName() string {
@@ -6167,7 +6589,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6179,7 +6601,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6192,7 +6614,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Peer) GetNode() string {
@@ -6227,7 +6649,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6661,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6674,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -6290,7 +6712,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6302,7 +6724,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6737,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -6400,7 +6822,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6412,7 +6834,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6425,7 +6847,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -6453,7 +6875,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6887,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6900,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -6520,7 +6942,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +6954,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +6967,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -6617,7 +7039,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6629,7 +7051,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6642,7 +7064,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -6676,7 +7098,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6688,7 +7110,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6701,7 +7123,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -6727,7 +7149,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6739,7 +7161,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6752,7 +7174,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -6772,7 +7194,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6784,7 +7206,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6797,7 +7219,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -6823,7 +7245,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6835,7 +7257,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6848,7 +7270,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -6868,7 +7290,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6880,7 +7302,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6893,7 +7315,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -6918,7 +7340,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6930,7 +7352,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6943,7 +7365,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -6958,7 +7380,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6970,7 +7392,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6983,7 +7405,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -7028,7 +7450,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7040,7 +7462,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7053,7 +7475,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -7134,7 +7556,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7146,7 +7568,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7581,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 type CutRoundRequest struct {
@@ -7171,7 +7593,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7183,7 +7605,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7196,7 +7618,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -7214,7 +7636,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7226,7 +7648,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7239,7 +7661,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 type PersistRoundRequest struct {
@@ -7251,7 +7673,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7685,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7698,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -7297,7 +7719,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7309,7 +7731,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7322,7 +7744,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -7362,7 +7784,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7374,7 +7796,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7387,7 +7809,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -7457,7 +7879,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7891,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7482,7 +7904,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -7548,7 +7970,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7560,7 +7982,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7573,7 +7995,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -7625,7 +8047,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7637,7 +8059,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7650,7 +8072,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -7698,7 +8120,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7710,7 +8132,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7723,7 +8145,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -7748,7 +8170,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7760,7 +8182,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7773,7 +8195,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -7781,7 +8203,24 @@ var File_fermata_proto protoreflect.FileDescriptor
 const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"\rfermata.proto\x12\n" +
-	"fermata.v1\"3\n" +
+	"fermata.v1\"A\n" +
+	"\x03Job\x12\x10\n" +
+	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\"\x86\x01\n" +
+	"\x13BeginAttemptRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
+	"\tspec_yaml\x18\x02 \x01(\fR\bspecYaml\x12\x14\n" +
+	"\x05every\x18\x03 \x01(\tR\x05every\x12\x14\n" +
+	"\x05fresh\x18\x04 \x01(\bR\x05fresh\x12\x14\n" +
+	"\x05nodes\x18\x05 \x01(\rR\x05nodes\"/\n" +
+	"\x11EndAttemptRequest\x12\x1a\n" +
+	"\bfinished\x18\x01 \x01(\bR\bfinished\"\x11\n" +
+	"\x0fEndAttemptReply\"2\n" +
+	"\rEndJobRequest\x12!\n" +
+	"\x03job\x18\x01 \x01(\v2\x0f.fermata.v1.JobR\x03job\"'\n" +
+	"\vEndJobReply\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\"3\n" +
 	"\x14CreateClusterRequest\x12\x1b\n" +
 	"\tspec_yaml\x18\x01 \x01(\fR\bspecYaml\"\x15\n" +
 	"\x13ListClustersRequest\"D\n" +
@@ -7813,7 +8252,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06hourly\x18\x02 \x01(\rR\x06hourly\x12\x14\n" +
 	"\x05daily\x18\x03 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x04 \x01(\rR\x06weekly\x12\x1a\n" +
-	"\blabelled\x18\x05 \x01(\bR\blabelled\"\xfe\x01\n" +
+	"\blabelled\x18\x05 \x01(\bR\blabelled\"\x99\x02\n" +
 	"\x0eScheduleStatus\x12:\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x04R\n" +
@@ -7824,7 +8263,8 @@ const file_fermata_proto_rawDesc = "" +
 	"nextUnixNs\x12\x17\n" +
 	"\acost_ms\x18\x05 \x01(\x04R\x06costMs\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
-	"\x06reason\x18\a \x01(\tR\x06reason\"b\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12\x19\n" +
+	"\bbound_ms\x18\b \x01(\x04R\aboundMs\"b\n" +
 	"\x12SetRecoveryRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x122\n" +
 	"\x06policy\x18\x02 \x01(\v2\x1a.fermata.v1.RecoveryPolicyR\x06policy\"\xa2\x01\n" +
@@ -7872,7 +8312,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\x15DeleteCheckpointReply\x12\x1f\n" +
 	"\vfreed_bytes\x18\x01 \x01(\x04R\n" +
-	"freedBytes\"\xc2\x02\n" +
+	"freedBytes\"\xdf\x02\n" +
 	"\x0eRestartRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x122\n" +
@@ -7882,7 +8322,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\brollback\x18\x06 \x01(\bR\brollback\x12\x1d\n" +
 	"\n" +
 	"step_clock\x18\a \x01(\bR\tstepClock\x12-\n" +
-	"\x05disks\x18\b \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x1a5\n" +
+	"\x05disks\x18\b \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12\x1b\n" +
+	"\tread_data\x18\t \x01(\bR\breadData\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
@@ -7993,7 +8434,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\x8b\x04\n" +
+	"\x06result\"\xd9\x04\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -8007,7 +8448,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\bschedule\x18\n" +
 	" \x01(\v2\x1a.fermata.v1.ScheduleStatusR\bschedule\x12=\n" +
 	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
-	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\"\xbe\x03\n" +
+	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
+	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
+	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xbe\x03\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -8178,7 +8621,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x88\x06\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xad\x06\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -8202,7 +8645,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x1dcertificate_not_after_unix_ns\x18\x13 \x01(\x03R\x19certificateNotAfterUnixNs\x12\x1a\n" +
 	"\bfeatures\x18\x14 \x03(\tR\bfeatures\x12\x16\n" +
 	"\x06cordon\x18\x15 \x01(\tR\x06cordon\x12\x1a\n" +
-	"\bisolated\x18\x16 \x03(\tR\bisolated\"Q\n" +
+	"\bisolated\x18\x16 \x03(\tR\bisolated\x12#\n" +
+	"\x04jobs\x18\x17 \x03(\v2\x0f.fermata.v1.JobR\x04jobs\"Q\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
@@ -8239,7 +8683,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xa6\x04\n" +
+	"\x0fDescribeRequest\"\xef\x04\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -8260,7 +8704,13 @@ const file_fermata_proto_rawDesc = "" +
 	"guest_tool\x18\x0e \x01(\bR\tguestTool\x12>\n" +
 	"\x0fexcluded_memory\x18\x0f \x03(\v2\x17.fermata.v1.MemoryRangeR\fconfidential\x12'\n" +
 	"\x0fwatchdog_device\x18\x10 \x01(\bR\x0ewatchdogDevice\x12,\n" +
-	"\x05hooks\x18\x11 \x01(\v2\x16.fermata.v1.GuestHooksR\x05hooks\"\x8d\x01\n" +
+	"\x05hooks\x18\x11 \x01(\v2\x16.fermata.v1.GuestHooksR\x05hooks\x12!\n" +
+	"\x03job\x18\x12 \x01(\v2\x0f.fermata.v1.JobR\x03job\x12$\n" +
+	"\x04user\x18\x13 \x01(\v2\x10.fermata.v1.UserR\x04user\"B\n" +
+	"\x04User\x12\x10\n" +
+	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
+	"\x06groups\x18\x03 \x03(\rR\x06groups\"\x8d\x01\n" +
 	"\n" +
 	"GuestHooks\x12\x16\n" +
 	"\x06before\x18\x01 \x03(\tR\x06before\x12\x16\n" +
@@ -8465,7 +8915,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xca\x0f\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\x98\x11\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -8496,7 +8946,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\fGetOperation\x12\x1f.fermata.v1.GetOperationRequest\x1a\x15.fermata.v1.Operation\x12L\n" +
 	"\x0fCancelOperation\x12\".fermata.v1.CancelOperationRequest\x1a\x15.fermata.v1.Operation\x12A\n" +
 	"\aConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12;\n" +
-	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x012N\n" +
+	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12D\n" +
+	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
+	"\n" +
+	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
+	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
 	"\bRegistry\x12B\n" +
 	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\x96\a\n" +
 	"\x04Node\x12=\n" +
@@ -8527,7 +8981,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 108)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -8538,280 +8992,298 @@ var file_fermata_proto_goTypes = []any{
 	(GuestState)(0),                 // 6: fermata.v1.GuestState
 	(GuestEnding)(0),                // 7: fermata.v1.GuestEnding
 	(Outside)(0),                    // 8: fermata.v1.Outside
-	(*CreateClusterRequest)(nil),    // 9: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 10: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 11: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 12: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 13: fermata.v1.StartClusterRequest
-	(*StopClusterRequest)(nil),      // 14: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 15: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 16: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 17: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 18: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 19: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 20: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 21: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 22: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 23: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 24: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 25: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 26: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 27: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 28: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 29: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 30: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 31: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 32: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 33: fermata.v1.RestartRequest
-	(*ListNodesRequest)(nil),        // 34: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 35: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 36: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 37: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 38: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 39: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 40: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 41: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 42: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 43: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 44: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 45: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 46: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 47: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 48: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 49: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 50: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 51: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 52: fermata.v1.ConsoleChunk
-	(*TraceRequest)(nil),            // 53: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 54: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 55: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 56: fermata.v1.Event
-	(*Cluster)(nil),                 // 57: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 58: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 59: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 60: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 61: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 62: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 63: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 64: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 65: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 66: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 67: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 68: fermata.v1.QEMUSupport
-	(*Uplink)(nil),                  // 69: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 70: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 71: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 72: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 73: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 74: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 75: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 76: fermata.v1.GuestSpec
-	(*GuestHooks)(nil),              // 77: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 78: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 79: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 80: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 81: fermata.v1.Peer
-	(*PeerCard)(nil),                // 82: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 83: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 84: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 85: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 86: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 87: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 88: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 89: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 90: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 91: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 92: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 93: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 94: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 95: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 96: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 97: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 98: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 99: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 100: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 101: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 102: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 103: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 104: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 105: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 106: fermata.v1.FinishRoundReply
-	nil,                             // 107: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 108: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 109: fermata.v1.NICStatus.DropsEntry
+	(*Job)(nil),                     // 9: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 10: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 11: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 12: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 13: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 14: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 15: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 16: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 17: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 18: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 19: fermata.v1.StartClusterRequest
+	(*StopClusterRequest)(nil),      // 20: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 21: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 22: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 23: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 24: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 25: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 26: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 27: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 28: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 29: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 30: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 31: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 32: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 33: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 34: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 35: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 36: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 37: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 38: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 39: fermata.v1.RestartRequest
+	(*ListNodesRequest)(nil),        // 40: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 41: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 42: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 43: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 44: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 45: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 46: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 47: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 48: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 49: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 50: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 51: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 52: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 53: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 54: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 55: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 56: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 57: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 58: fermata.v1.ConsoleChunk
+	(*TraceRequest)(nil),            // 59: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 60: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 61: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 62: fermata.v1.Event
+	(*Cluster)(nil),                 // 63: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 64: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 65: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 66: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 67: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 68: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 69: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 70: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 71: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 72: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 73: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 74: fermata.v1.QEMUSupport
+	(*Uplink)(nil),                  // 75: fermata.v1.Uplink
+	(*UplinkStatus)(nil),            // 76: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 77: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 78: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 79: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 80: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 81: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 82: fermata.v1.GuestSpec
+	(*User)(nil),                    // 83: fermata.v1.User
+	(*GuestHooks)(nil),              // 84: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 85: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 86: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 87: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 88: fermata.v1.Peer
+	(*PeerCard)(nil),                // 89: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 90: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 91: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 92: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 93: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 94: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 95: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 96: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 97: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 98: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 99: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 100: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 101: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 102: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 103: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 104: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 105: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 106: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 107: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 108: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 109: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 110: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 111: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 112: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 113: fermata.v1.FinishRoundReply
+	nil,                             // 114: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 115: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 116: fermata.v1.NICStatus.DropsEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	57,  // 0: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	107, // 1: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
-	0,   // 2: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	18,  // 3: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	19,  // 4: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	18,  // 5: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	22,  // 6: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	22,  // 7: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
-	1,   // 8: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
-	3,   // 9: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 10: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	60,  // 11: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	108, // 12: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,   // 13: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	67,  // 14: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	40,  // 15: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	45,  // 16: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	46,  // 17: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	4,   // 18: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	46,  // 19: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	55,  // 20: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	57,  // 21: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	60,  // 22: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	63,  // 23: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	65,  // 24: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	39,  // 25: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	5,   // 26: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	58,  // 27: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	70,  // 28: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	58,  // 29: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	20,  // 30: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	5,   // 31: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	23,  // 32: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	6,   // 33: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	59,  // 34: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	7,   // 35: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	109, // 36: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	61,  // 37: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	2,   // 38: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	62,  // 39: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	64,  // 40: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	62,  // 41: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	66,  // 42: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	58,  // 43: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	70,  // 44: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	68,  // 45: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	8,   // 46: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	69,  // 47: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	67,  // 48: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	74,  // 49: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	73,  // 50: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	73,  // 51: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	74,  // 52: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	79,  // 53: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	80,  // 54: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	78,  // 55: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	77,  // 56: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	104, // 57: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	82,  // 58: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	74,  // 59: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	76,  // 60: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	81,  // 61: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	102, // 62: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	69,  // 63: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 64: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 65: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	83,  // 66: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	87,  // 67: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	74,  // 68: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	74,  // 69: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	58,  // 70: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	74,  // 71: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	74,  // 72: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	94,  // 73: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 74: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 75: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	94,  // 76: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	94,  // 77: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	101, // 78: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	102, // 79: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	61,  // 80: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	104, // 81: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	78,  // 82: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	103, // 83: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	87,  // 84: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	94,  // 85: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	9,   // 86: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	10,  // 87: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	12,  // 88: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	13,  // 89: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	14,  // 90: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	15,  // 91: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	17,  // 92: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	21,  // 93: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	24,  // 94: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	24,  // 95: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	25,  // 96: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	27,  // 97: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	29,  // 98: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	30,  // 99: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	31,  // 100: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	33,  // 101: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	34,  // 102: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	36,  // 103: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	37,  // 104: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	38,  // 105: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	41,  // 106: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	43,  // 107: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	47,  // 108: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	49,  // 109: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	50,  // 110: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	51,  // 111: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	53,  // 112: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	71,  // 113: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	75,  // 114: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	84,  // 115: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	83,  // 116: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	88,  // 117: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	90,  // 118: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	92,  // 119: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	51,  // 120: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	53,  // 121: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	95,  // 122: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	97,  // 123: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	99,  // 124: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	105, // 125: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	57,  // 126: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	11,  // 127: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	57,  // 128: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	56,  // 129: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	56,  // 130: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	16,  // 131: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	57,  // 132: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	57,  // 133: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	56,  // 134: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	46,  // 135: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	26,  // 136: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	28,  // 137: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	60,  // 138: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	56,  // 139: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	32,  // 140: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	56,  // 141: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	35,  // 142: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	67,  // 143: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	67,  // 144: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	56,  // 145: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	42,  // 146: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	44,  // 147: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	48,  // 148: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	46,  // 149: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	46,  // 150: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	52,  // 151: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	54,  // 152: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 153: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	67,  // 154: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	85,  // 155: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	86,  // 156: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	89,  // 157: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	91,  // 158: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	93,  // 159: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	52,  // 160: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	54,  // 161: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	96,  // 162: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	98,  // 163: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	100, // 164: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	106, // 165: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	126, // [126:166] is the sub-list for method output_type
-	86,  // [86:126] is the sub-list for method input_type
-	86,  // [86:86] is the sub-list for extension type_name
-	86,  // [86:86] is the sub-list for extension extendee
-	0,   // [0:86] is the sub-list for field type_name
+	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	63,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	114, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
+	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	24,  // 6: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	28,  // 7: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	28,  // 8: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	1,   // 9: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
+	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	66,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	115, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	73,  // 15: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	46,  // 16: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	51,  // 17: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	52,  // 18: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	4,   // 19: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	52,  // 20: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	61,  // 21: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	63,  // 22: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	66,  // 23: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	69,  // 24: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	71,  // 25: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	45,  // 26: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	5,   // 27: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	64,  // 28: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	76,  // 29: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	64,  // 30: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	26,  // 31: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	5,   // 32: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	29,  // 33: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	9,   // 34: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	6,   // 35: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	65,  // 36: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	7,   // 37: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	116, // 38: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	67,  // 39: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	2,   // 40: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	68,  // 41: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	70,  // 42: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	68,  // 43: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	72,  // 44: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	64,  // 45: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	76,  // 46: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	74,  // 47: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	9,   // 48: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	8,   // 49: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	75,  // 50: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	73,  // 51: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	80,  // 52: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	79,  // 53: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	79,  // 54: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	80,  // 55: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	86,  // 56: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	87,  // 57: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	85,  // 58: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	84,  // 59: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	9,   // 60: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	83,  // 61: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	111, // 62: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	89,  // 63: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	80,  // 64: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	82,  // 65: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	88,  // 66: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	109, // 67: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	75,  // 68: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 69: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 70: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	90,  // 71: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	94,  // 72: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	80,  // 73: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	80,  // 74: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	64,  // 75: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	80,  // 76: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	80,  // 77: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	101, // 78: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 79: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 80: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	101, // 81: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	101, // 82: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	108, // 83: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	109, // 84: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	67,  // 85: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	111, // 86: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	85,  // 87: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	110, // 88: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	94,  // 89: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	101, // 90: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 91: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 92: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 93: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 94: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 95: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 96: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 97: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 98: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 99: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 100: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 101: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 102: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 103: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 104: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 105: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 106: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 107: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	42,  // 108: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	43,  // 109: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	44,  // 110: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	47,  // 111: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	49,  // 112: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	53,  // 113: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	55,  // 114: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	56,  // 115: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	57,  // 116: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	59,  // 117: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 118: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 119: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 120: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	77,  // 121: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	81,  // 122: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	91,  // 123: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	90,  // 124: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	95,  // 125: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	97,  // 126: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	99,  // 127: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	57,  // 128: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	59,  // 129: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	102, // 130: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	104, // 131: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	106, // 132: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	112, // 133: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	63,  // 134: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 135: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	63,  // 136: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	62,  // 137: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	62,  // 138: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 139: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	63,  // 140: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	63,  // 141: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	62,  // 142: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	52,  // 143: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 144: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 145: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	66,  // 146: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	62,  // 147: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 148: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	62,  // 149: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	41,  // 150: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	73,  // 151: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	73,  // 152: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	62,  // 153: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	48,  // 154: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	50,  // 155: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	54,  // 156: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	52,  // 157: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	52,  // 158: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	58,  // 159: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	60,  // 160: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	62,  // 161: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 162: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 163: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	78,  // 164: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	73,  // 165: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	92,  // 166: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	93,  // 167: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	96,  // 168: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	98,  // 169: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	100, // 170: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	58,  // 171: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	60,  // 172: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	103, // 173: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	105, // 174: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	107, // 175: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	113, // 176: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	134, // [134:177] is the sub-list for method output_type
+	91,  // [91:134] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -8819,8 +9291,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[15].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[47].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[21].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[53].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -8833,7 +9305,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   101,
+			NumMessages:   108,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -53,6 +53,9 @@ const (
 	Operator_CancelOperation_FullMethodName  = "/fermata.v1.Operator/CancelOperation"
 	Operator_Console_FullMethodName          = "/fermata.v1.Operator/Console"
 	Operator_Trace_FullMethodName            = "/fermata.v1.Operator/Trace"
+	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
+	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
+	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -113,6 +116,14 @@ type OperatorClient interface {
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
+	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
+	// checkpoint, or boots it if there is none. Only jobs may call it.
+	BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
+	// EndAttempt ends the guests of the calling job. Only jobs may call it.
+	EndAttempt(ctx context.Context, in *EndAttemptRequest, opts ...grpc.CallOption) (*EndAttemptReply, error)
+	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
+	// EndJob fails with class not-found if the job has no cluster.
+	EndJob(ctx context.Context, in *EndJobRequest, opts ...grpc.CallOption) (*EndJobReply, error)
 }
 
 type operatorClient struct {
@@ -474,6 +485,45 @@ func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TraceClient = grpc.ServerStreamingClient[TraceChunk]
 
+func (c *operatorClient) BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_BeginAttempt_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BeginAttemptRequest, Event]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_BeginAttemptClient = grpc.ServerStreamingClient[Event]
+
+func (c *operatorClient) EndAttempt(ctx context.Context, in *EndAttemptRequest, opts ...grpc.CallOption) (*EndAttemptReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndAttemptReply)
+	err := c.cc.Invoke(ctx, Operator_EndAttempt_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) EndJob(ctx context.Context, in *EndJobRequest, opts ...grpc.CallOption) (*EndJobReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndJobReply)
+	err := c.cc.Invoke(ctx, Operator_EndJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -532,6 +582,14 @@ type OperatorServer interface {
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
+	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
+	// checkpoint, or boots it if there is none. Only jobs may call it.
+	BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error
+	// EndAttempt ends the guests of the calling job. Only jobs may call it.
+	EndAttempt(context.Context, *EndAttemptRequest) (*EndAttemptReply, error)
+	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
+	// EndJob fails with class not-found if the job has no cluster.
+	EndJob(context.Context, *EndJobRequest) (*EndJobReply, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -622,6 +680,15 @@ func (UnimplementedOperatorServer) Console(*ConsoleRequest, grpc.ServerStreaming
 }
 func (UnimplementedOperatorServer) Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error {
 	return status.Error(codes.Unimplemented, "method Trace not implemented")
+}
+func (UnimplementedOperatorServer) BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error {
+	return status.Error(codes.Unimplemented, "method BeginAttempt not implemented")
+}
+func (UnimplementedOperatorServer) EndAttempt(context.Context, *EndAttemptRequest) (*EndAttemptReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndAttempt not implemented")
+}
+func (UnimplementedOperatorServer) EndJob(context.Context, *EndJobRequest) (*EndJobReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndJob not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -1067,6 +1134,53 @@ func _Operator_Trace_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TraceServer = grpc.ServerStreamingServer[TraceChunk]
 
+func _Operator_BeginAttempt_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BeginAttemptRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).BeginAttempt(m, &grpc.GenericServerStream[BeginAttemptRequest, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_BeginAttemptServer = grpc.ServerStreamingServer[Event]
+
+func _Operator_EndAttempt_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndAttemptRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).EndAttempt(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_EndAttempt_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).EndAttempt(ctx, req.(*EndAttemptRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_EndJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndJobRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).EndJob(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_EndJob_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).EndJob(ctx, req.(*EndJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1146,6 +1260,14 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "CancelOperation",
 			Handler:    _Operator_CancelOperation_Handler,
 		},
+		{
+			MethodName: "EndAttempt",
+			Handler:    _Operator_EndAttempt_Handler,
+		},
+		{
+			MethodName: "EndJob",
+			Handler:    _Operator_EndJob_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -1191,6 +1313,11 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Trace",
 			Handler:       _Operator_Trace_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "BeginAttempt",
+			Handler:       _Operator_BeginAttempt_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -106,6 +106,9 @@ type Request struct {
 // Validate returns an error that lists every problem of the request.
 func (r Request) Validate() error {
 	errs := []error{Peer{Role: r.Role, Name: r.Name}.Validate()}
+	if r.Role == RoleJob {
+		errs = append(errs, errors.New("role job: nodes issue these certificates when a job begins"))
+	}
 	if len(r.Hosts) > 0 && !r.Role.isServer() {
 		errs = append(errs, fmt.Errorf("hosts: role %s is not for a server, so its certificate has no hosts", r.Role))
 	}

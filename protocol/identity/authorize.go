@@ -37,7 +37,8 @@ func (r Rules) check(ctx context.Context, method string) error {
 	if !ok {
 		return fault.New(fault.Denied, "%s may not call %s: no role may call it", p, method)
 	}
-	if p.Role != want {
+	// The coordinator decides which calls of operators a job may make, because that depends on their contents.
+	if p.Role != want && (p.Role != RoleJob || want != RoleOperator) {
 		return fault.New(fault.Denied, "%s may not call %s: only role %s may", p, method, want)
 	}
 	return nil

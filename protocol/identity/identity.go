@@ -10,7 +10,7 @@
 // Invariants:
 //
 //  1. Both ends of a TLS connection prove a chain to the same authority, and use
-//     at least TLS 1.3.
+//     at least TLS 1.3. The chain of a job leads through an agent (Delegate).
 //  2. A call reaches its handler only if a rule allows the caller's role to call
 //     the service. A method without a rule is refused (Rules).
 //  3. Plain text is possible only on addresses that PlaintextAllowed accepts.
@@ -129,7 +129,13 @@ func read(files Files, now time.Time) (*material, Peer, error) {
 	if now.After(m.cert.Leaf.NotAfter) {
 		return nil, Peer{}, expired(files, p, m.cert.Leaf)
 	}
-	chains, err := m.cert.Leaf.Verify(x509.VerifyOptions{
+	signed := m.cert.Leaf // by the authority
+	if p.Role == RoleJob && len(m.cert.Certificate) == 2 {
+		if signed, err = x509.ParseCertificate(m.cert.Certificate[1]); err != nil {
+			return nil, Peer{}, fmt.Errorf("load certificate %s: %w", files.Cert, err)
+		}
+	}
+	chains, err := signed.Verify(x509.VerifyOptions{
 		Roots:       m.roots,
 		CurrentTime: now,
 		KeyUsages:   []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
@@ -157,7 +163,12 @@ func (i *Identity) NotAfter() time.Time { return i.current().cert.Leaf.NotAfter 
 func (i *Identity) Server(accept ...Role) *tls.Config {
 	accept = slices.Clone(accept)
 	config := i.server(accept)
-	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return i.server(accept), nil }
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if len(accept) == 0 && i.peer.Role == RoleCoordinator && slices.Contains(hello.SupportedProtos, jobProtocol) {
+			return i.jobServer(), nil
+		}
+		return i.server(accept), nil
+	}
 	return config
 }
 
@@ -190,8 +201,13 @@ func (i *Identity) server(accept []Role) *tls.Config {
 // address that was dialled: certificates are issued to roles and names, and a
 // server may be reached over a unix socket, a tunnel or a new address.
 func (i *Identity) Client(want Role, name string) *tls.Config {
+	var protocols []string
+	if i.peer.Role == RoleJob {
+		protocols = []string{jobProtocol}
+	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
+		NextProtos: protocols,
 		// Always send the certificate. By default, the library does not send one that
 		// the server does not trust, and the server could not give the real reason for
 		// its refusal. Report an expired certificate here, where its file is known.

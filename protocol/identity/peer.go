@@ -22,12 +22,13 @@ const (
 	RoleOperator    Role = "operator"    // a person or a script: commands the coordinator
 	RoleCoordinator Role = "coordinator" // serves operators and agents, commands agents
 	RoleAgent       Role = "agent"       // serves one node; its name is the node's
+	RoleJob         Role = "job"         // a batch job: commands its own cluster; see Delegate
 )
 
 // valid reports whether r is one of the roles.
 func (r Role) valid() bool {
 	switch r {
-	case RoleOperator, RoleCoordinator, RoleAgent:
+	case RoleOperator, RoleCoordinator, RoleAgent, RoleJob:
 		return true
 	default:
 		return false
@@ -52,6 +53,7 @@ const scheme = "fermata"
 type Peer struct {
 	Role Role
 	Name string // an agent has the name of its node
+	Node string // whose agent has issued the certificate of a job; only PeerOf sets it
 }
 
 // String returns the role and the name, such as "agent n1".
@@ -87,9 +89,12 @@ func (p Peer) Validate() error {
 var ErrPlaintext = errors.New("connection carries no certificate")
 
 // PeerOf returns the client at the other end of a server's connection. It reads only
-// certificates that the library verified in the handshake. A client does not need it,
+// certificates that were verified in the handshake. A client does not need it,
 // because the configuration from Client has checked the server.
 func PeerOf(cs tls.ConnectionState) (Peer, error) {
+	if len(cs.VerifiedChains) == 0 && cs.HandshakeComplete && len(cs.PeerCertificates) == 2 {
+		return jobOf(cs.PeerCertificates) // only jobServer completes such a handshake
+	}
 	if len(cs.PeerCertificates) == 0 || len(cs.VerifiedChains) == 0 {
 		return Peer{}, errors.New("peer has no verified certificate")
 	}

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -28,6 +29,9 @@ type Confinement struct {
 	// processes in the caller's cgroup are killed. Launch creates it, and it is removed
 	// after the machine has ended. If it is empty, QEMU stays in the caller's cgroup.
 	Cgroup string `json:"cgroup,omitempty"`
+
+	// Steadfast makes QEMU outlast the signals with which batch systems warn all processes of a job.
+	Steadfast bool `json:"steadfast,omitempty"`
 }
 
 // sandbox denies system calls that our machines never need. The kernel kills QEMU if it
@@ -63,6 +67,24 @@ func (c Confinement) attributes() (attr *syscall.SysProcAttr, cgroup *os.File, e
 	// QEMU starts in the cgroup (clone3(2)), so it is never in ours, not even for a moment.
 	attr.UseCgroupFD, attr.CgroupFD = true, int(cgroup.Fd())
 	return attr, cgroup, nil
+}
+
+// blockWarnings blocks signals in the calling thread until unblock is called, if c is steadfast. A child inherits
+// the mask (signal(7)). QEMU would not inherit SIG_IGN, because it installs handlers.
+func (c Confinement) blockWarnings() (unblock func()) {
+	if !c.Steadfast {
+		return func() {}
+	}
+	var warnings, before unix.Sigset_t
+	for _, s := range []unix.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2} {
+		warnings.Val[0] |= 1 << (s - 1)
+	}
+	runtime.LockOSThread()
+	_ = unix.PthreadSigmask(unix.SIG_BLOCK, &warnings, &before) // fails only for invalid arguments
+	return func() {
+		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
+		runtime.UnlockOSThread()
+	}
 }
 
 // removeCgroup removes the cgroup of a QEMU that has ended. It leaves the cgroup alone if

@@ -230,6 +230,7 @@ func (c Config) startProcess(order []*os.File, steps *undo.Stack) (*process.Proc
 	if cgroup != nil {
 		defer cgroup.Close()
 	}
+	defer c.Confine.blockWarnings()()
 	return process.Start(c.Binary, c.arguments(), order, attr)
 }
 

@@ -37,6 +37,7 @@ type clusterRecord struct {
 	Checkpoints *checkpointsRecord `json:"checkpoints,omitempty"`
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
 	Reliability store.Reliability  `json:"reliability,omitzero"`
+	Job         store.Job          `json:"job,omitzero"`
 }
 
 type checkpointsRecord struct {
@@ -102,7 +103,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 		Since:       c.Since,
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
-		Recovery: c.Recovery, Reliability: c.Reliability,
+		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -133,7 +134,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 		Since:       r.Since,
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
-		Recovery: r.Recovery, Reliability: r.Reliability,
+		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

@@ -1,0 +1,159 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc"
+
+	"fermata/coordinator/deploy"
+	"fermata/coordinator/operation"
+	"fermata/coordinator/record"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/identity"
+)
+
+// Guard restricts the certificate of a job to the cluster that the job has now. Every coordinator has one,
+// whether it leads or not.
+type Guard struct {
+	Store    store.Store
+	Deployer *deploy.Deployer
+}
+
+// Calls reports whether a job has made the call that ctx belongs to.
+func Calls(ctx context.Context) bool {
+	p, err := identity.PeerFromContext(ctx)
+	return err == nil && p.Role == identity.RoleJob
+}
+
+// Unary is the guard's interceptor for calls with one answer.
+func (g Guard) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	ctx, err := g.admit(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	return handler(ctx, req)
+}
+
+// Stream is the guard's interceptor for streams. All of them begin with one request.
+func (g Guard) Stream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	return handler(srv, &guardedStream{ServerStream: stream, guard: g, ctx: stream.Context()})
+}
+
+type guardedStream struct {
+	grpc.ServerStream
+	guard Guard
+	ctx   context.Context
+}
+
+func (s *guardedStream) Context() context.Context { return s.ctx }
+
+func (s *guardedStream) RecvMsg(req any) (err error) {
+	if err = s.ServerStream.RecvMsg(req); err == nil {
+		s.ctx, err = s.guard.admit(s.ctx, req)
+	}
+	return err
+}
+
+// admit refuses a request that its caller may not make. Operations in the returned context check that again when
+// they have claimed the cluster.
+func (g Guard) admit(ctx context.Context, req any) (context.Context, error) {
+	if !Calls(ctx) {
+		return ctx, nil
+	}
+	var cluster string
+	switch r := req.(type) {
+	case *api.BeginAttemptRequest, *api.EndAttemptRequest, *api.ListClustersRequest, *api.ListNodesRequest:
+		return ctx, nil // their handlers know jobs
+	case *api.GetClusterRequest:
+		cluster = r.GetName()
+	case *api.GetCheckpointRequest:
+		cluster, _, _ = record.ParseID(r.GetId()) // no cluster has the empty name
+	case *api.CheckpointRequest, *api.CancelCheckpointRequest, *api.ListCheckpointsRequest, *api.RestartRequest,
+		*api.SetScheduleRequest, *api.ConsoleRequest, *api.TraceRequest, *api.ReadHistoryRequest:
+		cluster = r.(interface{ GetCluster() string }).GetCluster()
+	default:
+		return ctx, fault.New(fault.Denied, "a job may not make this call; only operators may")
+	}
+	var holder store.Job // a job must not learn whether another cluster exists
+	if store.CheckName("cluster", cluster) == nil {
+		c, err := g.Store.Outline(ctx, cluster)
+		if err != nil && !errors.Is(err, store.ErrNotFound) {
+			return ctx, err
+		}
+		holder = c.Job
+	}
+	caller, err := g.caller(ctx, holder.API())
+	if err != nil {
+		return ctx, err
+	}
+	check := heldBy(caller)
+	return operation.Provided(ctx, check), check(holder)
+}
+
+// heldBy returns a check that an attempt has its cluster.
+func heldBy(attempt *api.Job) func(store.Job) error {
+	return func(holder store.Job) error {
+		if !holder.Runs() || !holder.Is(attempt) {
+			return fault.New(fault.Denied, "this attempt of %s does not have that cluster", attempt.Text())
+		}
+		return nil
+	}
+}
+
+// caller returns the attempt that has made a call. A certificate is valid only while the node that has issued it
+// reports an attempt of its job. caller asks that node, unless it has registered the attempt likely.
+func (g Guard) caller(ctx context.Context, likely *api.Job) (*api.Job, error) {
+	p, err := identity.PeerFromContext(ctx)
+	j := &api.Job{}
+	if err == nil {
+		j.Uid, j.Id, err = p.Job()
+	}
+	if err != nil {
+		return nil, fault.Wrap(fault.Denied, err, "only jobs may make this call")
+	}
+	info, err := g.Store.Node(ctx, p.Node)
+	if errors.Is(err, store.ErrNotFound) {
+		return nil, fault.New(fault.Unavailable, "the agent of node %s has never registered", p.Node)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if j.Same(likely) && info.GetAlive() && info.Hosts(likely) {
+		return likely, nil
+	}
+	if info, err = g.Deployer.Status(ctx, deploy.NodeOf(info)); err != nil {
+		return nil, fault.Wrap(fault.Unavailable, err, "confirm %s", j.Text())
+	}
+	if j.Attempt = info.Attempt(j); j.Attempt == 0 {
+		return nil, fault.New(fault.Denied, "%s does not run a cluster on node %s", j.Text(), p.Node)
+	}
+	return j, nil
+}
+
+// Own returns the name of the calling job's cluster, or an empty string.
+func (g Guard) Own(ctx context.Context) (string, error) {
+	caller, err := g.caller(ctx, nil)
+	if err != nil {
+		return "", err
+	}
+	c, err := g.find(ctx, func(j store.Job) bool { return heldBy(caller)(j) == nil })
+	return c.Name, err
+}
+
+// find returns a cluster whose job matches, or the zero Cluster.
+func (g Guard) find(ctx context.Context, matches func(store.Job) bool) (store.Cluster, error) {
+	all, err := g.Store.Clusters(ctx)
+	for _, c := range all {
+		if c.Job.ID != "" && matches(c.Job) {
+			return c, nil
+		}
+	}
+	if err != nil && fault.ClassOf(err) != fault.Corrupt { // one damaged record must not stop all jobs
+		return store.Cluster{}, fmt.Errorf("list clusters: %w", err)
+	}
+	return store.Cluster{}, nil
+}

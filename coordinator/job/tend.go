@@ -1,0 +1,121 @@
+package job
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/operation"
+	"fermata/coordinator/store"
+	"fermata/coordinator/term"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+const (
+	// lookEvery is the pause between two looks whether an attempt is still on its nodes.
+	lookEvery = 30 * time.Second
+	// deleteRetry is the pause before a deletion that had to wait for its turn is tried again.
+	deleteRetry = 10 * time.Second
+)
+
+// Tend takes the next step for the cluster of a job, and returns when to call it again. It ends an attempt that has
+// left its nodes, stops its guests, and deletes the cluster when its work is done or no job has wanted it for long.
+func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err error) {
+	c, err := j.Store.Cluster(ctx, cluster)
+	now, expiry := j.Clock.Now(), c.Job.Ended.Add(j.Expiry)
+	switch {
+	case err != nil:
+		return now, err
+	case c.Job.ID == "": // an earlier version has let an operator choose this name
+		return now.Add(j.Expiry), nil
+	case c.Job.Runs():
+		if present, err := j.present(ctx, c); present || err != nil {
+			return now.Add(lookEvery), err
+		}
+		return now, j.release(ctx, c, false)
+	case !atRest(c):
+		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
+	case c.Job.Void:
+		if err := j.discard(ctx, c); fault.ClassOf(err) != fault.Busy {
+			return now, err
+		}
+		return now.Add(deleteRetry), nil
+	case now.Before(expiry):
+		return expiry, nil
+	default:
+		return now, j.release(ctx, c, true)
+	}
+}
+
+// unchanged returns a check that no other attempt has taken a cluster since c was read.
+func unchanged(c store.Cluster) func(store.Job) error {
+	return func(holder store.Job) error {
+		if !holder.Is(c.Job.API()) {
+			return fault.New(fault.Busy, "%s has taken cluster %s", holder.API().Text(), c.Name)
+		}
+		return nil
+	}
+}
+
+// present reports whether the attempt of a cluster may still be on a node. A node that is silent may have it.
+func (j *Jobs) present(ctx context.Context, c store.Cluster) (bool, error) {
+	attempt := c.Job.API()
+	infos, err := j.Store.Nodes(ctx)
+	if err != nil || hosts(inventory.Registered(infos), attempt) > 0 {
+		return true, err
+	}
+	seen, err := j.Nodes.Inventory(ctx) // the attempt may be newer than the registrations
+	return slices.ContainsFunc(seen, func(v *inventory.Node) bool {
+		return v.Info.Hosts(attempt) || v.Alive && !v.Answered && len(c.GuestsOn(v.Info.GetName())) > 0
+	}), err
+}
+
+// discard deletes a cluster and its checkpoints. It gives way to other work, and then returns class busy.
+func (j *Jobs) discard(ctx context.Context, c store.Cluster) (err error) {
+	ctx, giveWay := context.WithCancelCause(ctx)
+	defer giveWay(nil)
+	work := term.Work{Text: "deletion of the cluster of a job", GiveWay: giveWay}
+	endDeletion, err := j.Term.BeginDeletion(ctx, work)
+	if err != nil {
+		return err
+	}
+	defer endDeletion()
+	now, err := j.Store.Outline(ctx, c.Name)
+	if err == nil {
+		err = unchanged(c)(now.Job) // an attempt that takes it from now on has no checkpoint before this has ended
+	}
+	if err != nil {
+		return err
+	}
+	err = j.History.Run(ctx, &api.Operation{Kind: history.Delete, Cluster: c.Name, By: history.Automatic}, func(ctx context.Context) (history.Result, error) {
+		if err := j.Archive.Discard(ctx, c.Name); err != nil {
+			return history.Result{}, err
+		}
+		return history.Result{Text: "no job needs its checkpoints any more"}, j.forget(ctx, c, work)
+	})
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// forget removes the record of a cluster, unless another attempt has taken it.
+func (j *Jobs) forget(ctx context.Context, c store.Cluster, work term.Work) error {
+	release, err := j.Term.Claim(ctx, c.Name, work)
+	if err != nil {
+		return err
+	}
+	defer release()
+	now, err := j.Store.Outline(ctx, c.Name)
+	if err == nil {
+		err = unchanged(c)(now.Job)
+	}
+	if err != nil {
+		return err
+	}
+	// This must not give way: its outcome has to be known before an attempt takes the cluster.
+	return j.Term.Surely(j.Term.Context(), func(ctx context.Context) error { return j.Store.DeleteCluster(ctx, j.Term.Fence(), c.Name) })
+}

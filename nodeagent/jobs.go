@@ -1,0 +1,41 @@
+package nodeagent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"fermata/protocol/api"
+	"fermata/protocol/wait"
+)
+
+// jobPoll is the interval at which the agent looks for jobs that have begun or ended.
+const jobPoll = time.Second
+
+// watchJobs looks after the batch jobs of this node until ctx ends. It reports their attempts to the coordinator,
+// renews their certificates, and destroys the guests of those that have ended.
+func (a *Agent) watchJobs(ctx context.Context) {
+	var known []*api.Job
+	var said string
+	_ = wait.Until(ctx, jobPoll, func() (bool, error) {
+		if now := a.cfg.Jobs.Attempts(); !slices.EqualFunc(now, known, func(x, y *api.Job) bool { return proto.Equal(x, y) }) {
+			known = now
+			a.tell()
+		}
+		var errs []error
+		for _, j := range a.cfg.Jobs.All() {
+			if a.cfg.Identity != nil {
+				errs = append(errs, j.Renew(a.cfg.Identity))
+			}
+		}
+		err := errors.Join(append(errs, a.keeper.EndOrphans(ctx))...)
+		if err != nil && ctx.Err() == nil && err.Error() != said {
+			said = err.Error()
+			a.log.Error("cannot look after the jobs of this node, retrying", "error", err)
+		}
+		return false, nil
+	})
+}
