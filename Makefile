@@ -27,7 +27,7 @@ FUZZTIME ?= 10s
 # so that tests can hold, fail and kill the code at each of its steps.
 CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
 	./cmd/internal/daemon ./cmd/internal/doctor ./cmd/internal/lab ./cmd/internal/progress \
-	./cmd/internal/remote ./vmm/nbd ./vmm/process ./vmm/qmp ./vmm/uffd ./vmm/vmmtest \
+	./cmd/internal/remote ./cmd/internal/attempt ./vmm/nbd ./vmm/process ./vmm/qmp ./vmm/uffd ./vmm/vmmtest \
 	./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
 	./imageio/basefile ./imageio/overlap \
 	./imageio/packstore ./imageio/prune ./imageio/transfer ./imageio/tree ./imageio/vfs/...
@@ -66,6 +66,10 @@ demo: setup build ## checkpoint, kill and restart a cluster with a running MPI j
 .PHONY: demo-control
 demo-control: setup build ## the same without frames in flight, to show that the demo can fail
 	build/demo --control --out build/demo-control.json
+
+.PHONY: demo-slurm
+demo-slurm: setup build ## lead an MPI job in a real Slurm through two time limits and a lost node
+	$(GO) run ./experiments/slurm -demo
 
 .PHONY: check
 check: fmt-check vet ## check formatting, vet, staticcheck and quick tests: before every commit
@@ -110,6 +114,11 @@ build: ## build the binaries into build/
 	$(GO) build -ldflags '-X fermata/cmd/internal/app.stamp=$(REVISION)' -o build/fermata ./cmd/fermata
 	CGO_ENABLED=0 $(GO) build -o build/fermata-guest ./cmd/fermata-guest
 	$(GO) build -o build/demo ./experiments/demo
+
+.PHONY: spank
+spank: ## build the optional plugin for Slurm into build/
+	@mkdir -p build
+	$(CC) -shared -fPIC -O2 -Wall -Wextra -o build/spank_fermata.so configs/slurm/spank_fermata.c
 
 .PHONY: setup
 setup: ## install the required packages (as root), and build the guests

@@ -71,3 +71,7 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 
 # bridges: # bridges of this node that clusters may use; default: none
 #   office: br0 # specifications use the name office for the device br0
+
+# Batch jobs; see docs/slurm.md.
+# job_bridges: [office]       # bridges that their clusters may use; default: none
+# jobs_dir: /run/fermata-jobs # their certificates; jobs need FERMATA_JOBS_DIR if you change it

@@ -37,6 +37,8 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 #   command: [/etc/fermata/power-off]
 #   timeout: 30s
 
+# job_expiry: 720h # how long to keep the checkpoints of an unfinished batch job after its last attempt
+
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
 
 # on_event: # commands that get an event as JSON on standard input; docs/automatic.md lists the kinds

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/batch"
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
@@ -24,6 +25,7 @@ Flags override these environment variables:
   FERMATA_COORDINATOR             coordinator addresses, separated by commas
   FERMATA_CERTS                   directory with the operator's certificate
   FERMATA_LAB                     lab directory
+  FERMATA_JOB                     ID of the batch job whose certificate to use
   FERMATA_REPOSITORY              repository directory
   FERMATA_REPOSITORY_KEY_FILE     file with the repository's key
   FERMATA_REPOSITORY_KEY_COMMAND  command that prints the repository's key
@@ -60,6 +62,7 @@ Exit status, by error class:
 // The IDs of the groups into which the help text sorts the commands.
 const (
 	groupOperate = "operate"
+	groupBatch   = "batch"
 	groupMachine = "machine"
 	groupDaemon  = "daemon"
 )
@@ -98,6 +101,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	root.SetErr(env.Stderr)
 	root.AddGroup(
 		&cobra.Group{ID: groupOperate, Title: "Clusters and checkpoints:"},
+		&cobra.Group{ID: groupBatch, Title: "Batch jobs:"},
 		&cobra.Group{ID: groupMachine, Title: "This machine:"},
 		&cobra.Group{ID: groupDaemon, Title: "Daemons:"},
 	)
@@ -107,6 +111,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, repo.ImageCommand(op), repo.Command(op))
+	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, machine.Commands(env)...)
 	inGroup(root, groupDaemon, daemon.Commands(env)...)
 	root.InitDefaultCompletionCmd()

@@ -36,6 +36,7 @@ const (
 	Loop       Tier = "loop"        // root, losetup, and a free loop device
 	Gluster    Tier = "gluster"     // root, and glusterd and mount.glusterfs in PATH
 	Etcd       Tier = "etcd"        // etcd in PATH
+	Slurm      Tier = "slurm"       // root, and slurmctld, slurmd, sbatch and munged in PATH
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
 	Cgroup     Tier = "cgroup"      // a writable cgroup2 file system, see CgroupDir
 	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
@@ -45,7 +46,7 @@ const (
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Loop, Gluster, Etcd, Libvirt, Cgroup, Tools, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

@@ -50,6 +50,8 @@ func probe(tier Tier) error {
 	case Etcd:
 		_, err := exec.LookPath("etcd")
 		return err
+	case Slurm:
+		return errors.Join(probeNetNS(), inPath("slurmctld", "slurmd", "sbatch", "munged"))
 	case KVM:
 		return probeKVM()
 	case HugePages:

@@ -41,7 +41,8 @@ type Env struct {
 	Asks     bool      // Stdin is a terminal, too, so the operator can answer questions
 	Getenv   func(string) string
 
-	ownProcess bool // the process runs this program only, and not a test
+	interrupts chan os.Signal // that Main handles; nil in tests
+	ownProcess bool           // the process runs this program only, and not a test
 
 	mu          sync.Mutex
 	onInterrupt string    // what an interrupt does to the command; guarded by mu
@@ -63,6 +64,7 @@ func Main(run Func, args []string, stdout, stderr io.Writer) int {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
+	env.interrupts = signals
 	return supervise(run, env, signals)
 }
 
@@ -81,7 +83,9 @@ func supervise(run Func, env *Env, signals <-chan os.Signal) int {
 			if err == nil {
 				return 0
 			}
-			writeError(env, err)
+			if !errors.As(err, new(Status)) {
+				writeError(env, err)
+			}
 			return ExitCode(err)
 		case s := <-signals:
 			if interrupted {
@@ -97,6 +101,15 @@ func supervise(run Func, env *Env, signals <-chan os.Signal) int {
 			}
 		}
 	}
+}
+
+// TakeSignals sends SIGINT, SIGTERM and more to the returned channel for the rest of the process. They no longer
+// interrupt the command, however often they arrive.
+func (e *Env) TakeSignals(more ...os.Signal) <-chan os.Signal {
+	taken := make(chan os.Signal, 2+len(more))
+	signal.Notify(taken, append(more, os.Interrupt, syscall.SIGTERM)...)
+	signal.Stop(e.interrupts)
+	return taken
 }
 
 // OnInterrupt sets the text that the first interrupt prints: what it does to the

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"fermata/protocol/fault"
 )
@@ -12,8 +13,16 @@ import (
 // (fault.Class.ExitCode).
 const ExitInterrupted = 130
 
+// Status is the error of a command that ends with this exit status, and has said all that there is to say.
+type Status int
+
+func (s Status) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
+
 // ExitCode returns the exit status of a program that ends with err.
 func ExitCode(err error) int {
+	if status, ok := errors.AsType[Status](err); ok {
+		return int(status)
+	}
 	if errors.Is(err, ErrInterrupted) {
 		return ExitInterrupted
 	}

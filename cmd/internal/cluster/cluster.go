@@ -50,7 +50,7 @@ problem with its line. Relative paths are relative to the specification file.`,
   generate-spec | fermata cluster create -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			name, data, err := loadSpec(o.Env, file)
+			name, data, err := LoadSpec(o.Env, file)
 			if err != nil {
 				return err
 			}
@@ -68,9 +68,9 @@ problem with its line. Relative paths are relative to the specification file.`,
 	return o.Reads(c)
 }
 
-// loadSpec reads and checks a specification. It returns the name of the cluster, and the
+// LoadSpec reads and checks a specification. It returns the name of the cluster, and the
 // specification with defaults filled in and absolute paths.
-func loadSpec(env *app.Env, file string) (name string, data []byte, err error) {
+func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
 	in, dir := io.NopCloser(env.Stdin), "."
 	shown := "standard input"
 	if file != "-" {

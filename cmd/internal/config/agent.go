@@ -49,4 +49,7 @@ type Agent struct {
 	Cgroup   string `yaml:"cgroup"`
 
 	Bridges map[string]string `yaml:"bridges"`
+
+	JobsDir    string   `yaml:"jobs_dir"`
+	JobBridges []string `yaml:"job_bridges"`
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"go.yaml.in/yaml/v3"
 
@@ -42,11 +41,10 @@ func Read(path string, into any) error {
 	return nil
 }
 
-// Configuration files of this machine's daemons.
-var (
-	agentPath       = filepath.Join(remote.ConfigDir, "agent.yaml")
-	coordinatorPath = filepath.Join(remote.ConfigDir, "coordinator.yaml")
-)
+// AgentPath is the configuration file of this machine's agent.
+const AgentPath = remote.ConfigDir + "/agent.yaml"
+
+const coordinatorPath = remote.ConfigDir + "/coordinator.yaml"
 
 // RepositoryHere returns the repository that the daemons of this machine use. Dir is empty if
 // their configuration files name none.
@@ -56,7 +54,7 @@ func RepositoryHere() (Repository, error) {
 		return c.Repository, err
 	}
 	var a Agent
-	err := readIfThere(agentPath, &a)
+	err := readIfThere(AgentPath, &a)
 	return a.Repository, err
 }
 
@@ -72,7 +70,7 @@ func readIfThere(path string, into any) error {
 func CertificatesHere() (paths []string) {
 	var a Agent
 	var c Coordinator
-	_ = Read(agentPath, &a)
+	_ = Read(AgentPath, &a)
 	_ = Read(coordinatorPath, &c)
 	for _, path := range []string{a.Certificate, a.CA, c.Certificate, c.CA} {
 		if path != "" {

@@ -42,6 +42,8 @@ type Coordinator struct {
 	} `yaml:"on_event"`
 	Fence Command `yaml:"fence"`
 
+	JobExpiry time.Duration `yaml:"job_expiry"`
+
 	NodeLeaseTTL time.Duration `yaml:"node_lease_ttl"`
 	Timeouts     struct {
 		Timeouts `yaml:",inline"`

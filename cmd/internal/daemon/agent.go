@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/config"
 	"fermata/imageio/repository"
 	"fermata/nodeagent"
+	"fermata/nodeagent/admission"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -36,6 +37,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		QEMU: f.QEMU, ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
 		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
+		Jobs: admission.Dir(f.JobsDir), JobBridges: f.JobBridges,
 		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),
 	}
 	if f.Plaintext {

@@ -303,6 +303,7 @@ type agentSettings struct {
 	LazyMiBPerS int64 `yaml:"lazy_mib_per_s,omitempty"`
 
 	AllowedPaths []string `yaml:"allowed_paths"`
+	JobsDir      string   `yaml:"jobs_dir"`
 }
 
 func (l *lab) startAgent(name string, n host) (*daemon, error) {
@@ -323,6 +324,7 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
+		JobsDir:      filepath.Join(dir, "jobs"),
 	})
 	if err != nil {
 		return nil, err

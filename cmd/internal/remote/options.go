@@ -25,6 +25,9 @@ const (
 	EnvCoordinator = "FERMATA_COORDINATOR" // --coordinator
 	EnvCerts       = "FERMATA_CERTS"       // directory of operator.crt, operator.key and ca.crt
 	EnvLab         = "FERMATA_LAB"         // --lab
+
+	EnvJob     = "FERMATA_JOB"      // ID of the batch job whose certificate and coordinators to use
+	EnvJobsDir = "FERMATA_JOBS_DIR" // jobs_dir of the node's agent
 )
 
 // ConfigDir is the directory of operator.yaml, which says where the coordinators
@@ -89,6 +92,10 @@ type machineConfig struct {
 // machine's configuration. Of two flags or two variables, a coordinator address
 // overrides a lab.
 func (o Options) Resolve(getenv func(string) string) (Target, error) {
+	if id := getenv(EnvJob); id != "" && len(o.Coordinator) == 0 && o.Lab == "" && o.Cert == "" {
+		job, err := JobsDir(getenv).Find(JobID(id))
+		return JobTarget(job), err
+	}
 	dir := o.ConfigDir
 	if dir == "" {
 		dir = ConfigDir

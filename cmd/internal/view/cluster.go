@@ -31,6 +31,21 @@ type Cluster struct {
 	Schedule  Schedule `json:"checkpoint_schedule"`
 	Desired   string   `json:"desired_state"` // running or stopped
 	Recovery  Recovery `json:"recovery"`
+	Job       *Job     `json:"job,omitempty"` // only for the cluster of a batch job
+}
+
+// Job is the batch job that has a cluster, or had it last.
+type Job struct {
+	ID    string  `json:"id"`
+	UID   uint32  `json:"uid"`
+	Ended Instant `json:"ended"` // null while it runs
+}
+
+func ofJob(m *api.Cluster) *Job {
+	if m.GetJob() == nil {
+		return nil
+	}
+	return &Job{ID: m.GetJob().GetId(), UID: m.GetJob().GetUid(), Ended: instant(m.GetJobEndedUnixNs())}
 }
 
 // Uplink connects a network to a bridge of a node.
@@ -103,6 +118,7 @@ func OfCluster(m *api.Cluster) Cluster {
 		Schedule:  ofSchedule(m.GetSchedule()),
 		Desired:   word("CLUSTER_STATE_", m.GetDesiredState().String()),
 		Recovery:  ofRecovery(m.GetRecovery()),
+		Job:       ofJob(m),
 	}
 }
 
@@ -194,6 +210,10 @@ func (c Cluster) WriteTable(w io.Writer) error {
 	f.Add("reason", c.Reason)
 	f.Add("epoch", c.Epoch)
 	f.Add("created", render.Time(c.Created.Time))
+	if j := c.Job; j != nil {
+		f.Add("job", fmt.Sprintf("%s of user %d", j.ID, j.UID))
+		f.Add("job ended", render.Time(j.Ended.Time))
+	}
 	if c.Schedule.IntervalMs > 0 {
 		c.Schedule.add(&f)
 	}

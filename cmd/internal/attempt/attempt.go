@@ -1,0 +1,356 @@
+// Package attempt leads one attempt of a batch job, from inside the job. It brings the job's cluster up, copies the
+// consoles of its guests, and takes a last checkpoint before the job has to leave its nodes. It knows no batch
+// system: the caller says when the job ends, passes warnings on, and requeues the job.
+package attempt
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/wait"
+)
+
+// Conn is a connection to the leading coordinator, with the job's certificate.
+type Conn interface {
+	api.OperatorClient
+	io.Closer
+}
+
+// Warning is something that the batch system tells a job.
+type Warning int
+
+// The warnings.
+const (
+	Terminate Warning = iota // the job is being preempted, requeued or cancelled
+	Walltime                 // its time is nearly over
+	Lost                     // its processes on the nodes have ended, and probably its guests too
+	Continued                // it was suspended, so its end may have moved
+)
+
+// Config holds what Run needs. All fields are required.
+type Config struct {
+	Dial     func(context.Context) (Conn, error)
+	Request  *api.BeginAttemptRequest
+	End      func(context.Context) (time.Time, error) // returns when the job's time is over; zero: never
+	Warnings <-chan Warning
+
+	Margin   time.Duration // the last checkpoint is to be durable so long before the end
+	Stay     bool          // at the end of its time, the job only takes a checkpoint, and runs on
+	Patience time.Duration // how long to try again if the cluster cannot be brought up
+	Poll     time.Duration // between two looks at the cluster, and between two tries of a call
+
+	Console io.Writer                        // gets whole lines
+	Notice  func(format string, args ...any) // tells the user what happens; any goroutine may call it
+}
+
+// Outcome says how an attempt has ended.
+type Outcome int
+
+// The outcomes.
+const (
+	Finished Outcome = iota // the guests have ended their work
+	Paused                  // the job can go on in another attempt
+	Stuck                   // likewise, but this attempt has used its time and has saved none of its work
+)
+
+// Result is the end of an attempt.
+type Result struct {
+	Outcome Outcome
+	Status  int // of guests that have finished
+}
+
+const (
+	// callBudget bounds a call that only reads, and the end of an attempt.
+	callBudget = 15 * time.Second
+	// askEndEvery is the pause between two questions for the end of the job, which an administrator may move.
+	askEndEvery = time.Minute
+	// hurriedTries bounds the tries of a last checkpoint when the job is being terminated.
+	hurriedTries = 3
+)
+
+// Run leads an attempt until it ends. It then has its guests stopped, as far as a coordinator answers.
+//
+// On error the job has failed, and another attempt would not help.
+func Run(ctx context.Context, cfg Config) (result Result, err error) {
+	a := &attempt{Config: cfg}
+	defer func() { a.leave(ctx, err == nil && result.Outcome == Finished && result.Status == 0) }()
+	if up, err := a.begin(ctx); !up {
+		return Result{Outcome: Paused}, err
+	}
+	watching, stop := context.WithCancel(ctx)
+	w := newWatcher(cfg, a.cluster)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer stop()
+	watcher.Go(func() { w.run(watching) })
+	return a.follow(ctx, w)
+}
+
+// attempt is the state of Run. One goroutine uses it.
+type attempt struct {
+	Config
+	cluster string
+	begun   time.Time // when the guests began to run
+
+	end   time.Time     // of the job's time; zero: unknown, or none
+	cost  time.Duration // of the next checkpoint, by the cost model
+	first *api.Cluster  // as it was seen first
+	saved bool          // the cluster has a checkpoint of this attempt
+}
+
+// passing reports whether a call that has failed may succeed later.
+func passing(err error) bool {
+	switch fault.ClassOf(err) {
+	case fault.Invalid, fault.Denied, fault.Exists, fault.Mismatch, fault.Corrupt, fault.NotFound:
+		return false
+	default:
+		return true
+	}
+}
+
+// call makes one call on a connection of its own, so that it finds the present leader.
+func (a *attempt) call(ctx context.Context, do func(Conn) error) error {
+	conn, err := a.Dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close() // the call has ended
+	return do(conn)
+}
+
+// stream makes a call that reports progress, and returns its result.
+func (a *attempt) stream(ctx context.Context, open func(Conn) (grpc.ServerStreamingClient[api.Event], error)) (result *api.Event, err error) {
+	err = a.call(ctx, func(conn Conn) error {
+		events, err := open(conn)
+		for said := time.Now(); err == nil && result.GetResult() == nil; {
+			if result, err = events.Recv(); result.GetTotalBytes() > 0 && time.Since(said) > 5*time.Second {
+				said = time.Now()
+				a.Notice("%s on node %s: %d of %d MiB", result.Step, result.Node, result.DoneBytes>>20, result.TotalBytes>>20)
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return fault.New(fault.Unknown, "the coordinator ended the call without a result")
+		}
+		return err
+	})
+	return result, err
+}
+
+// begin brings the cluster up. If it returns neither true nor an error, the job may try again later.
+func (a *attempt) begin(ctx context.Context) (up bool, err error) {
+	trying, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	ended := make(chan error, 1)
+	go func() { ended <- a.bringUp(trying) }()
+	for {
+		select {
+		case w := <-a.Warnings:
+			if w != Continued {
+				interrupt()
+				<-ended
+				a.Notice("the job was interrupted before its guests ran")
+				return false, nil
+			}
+		case err := <-ended:
+			// A job whose guests do not fit its nodes would never run.
+			if err == nil || !passing(err) || errors.Is(err, errNoRoom) {
+				return err == nil, err
+			}
+			a.Notice("giving up after %s: %v", a.Patience, err)
+			return false, nil
+		}
+	}
+}
+
+var errNoRoom = errors.New("the job's nodes have no room")
+
+func (a *attempt) bringUp(ctx context.Context) error {
+	asked, said := time.Now(), ""
+	var result *api.Event
+	err := wait.Until(ctx, a.Poll, func() (_ bool, err error) {
+		result, err = a.stream(ctx, func(c Conn) (grpc.ServerStreamingClient[api.Event], error) { return c.BeginAttempt(ctx, a.Request) })
+		if err == nil || !passing(err) || ctx.Err() != nil {
+			return true, err
+		}
+		if time.Since(asked) > a.Patience {
+			if fault.ClassOf(err) == fault.NoSpace {
+				err = fmt.Errorf("%w: %w", errNoRoom, err)
+			}
+			return true, err
+		}
+		if err.Error() != said {
+			said = err.Error()
+			a.Notice("cannot bring the cluster up yet, trying again: %s", said)
+		}
+		return false, nil
+	})
+	if err != nil {
+		return err
+	}
+	a.begun = time.Now()
+	took := a.begun.Sub(asked).Round(time.Millisecond)
+	if report := result.GetRestart(); report != nil {
+		a.cluster, _, _ = strings.Cut(report.GetCheckpointId(), "@")
+		a.Notice("restarted %s in %s", report.GetCheckpointId(), took)
+		for _, warning := range slices.Concat(report.GetSkipped(), report.GetWarnings()) {
+			a.Notice("%s", warning)
+		}
+		return nil
+	}
+	a.cluster = result.GetCluster().GetName()
+	a.Notice("started %s in %s", a.cluster, took)
+	return nil
+}
+
+// follow waits until the guests have finished, or the job has to leave.
+func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
+	a.askEnd(ctx)
+	again := time.NewTicker(askEndEvery)
+	defer again.Stop()
+	for warned := false; ; {
+		var alarm <-chan time.Time
+		if !a.end.IsZero() && !warned {
+			alarm = time.After(time.Until(a.due()))
+		}
+		warning := Continued
+		select {
+		case <-ctx.Done():
+			return Result{}, context.Cause(ctx)
+		case end := <-w.ended:
+			return Result{Outcome: Finished, Status: end.status}, end.err
+		case c := <-w.seen:
+			a.note(c)
+			continue
+		case <-again.C:
+		case <-alarm:
+			if a.askEnd(ctx); a.end.IsZero() || time.Now().Before(a.due()) {
+				continue
+			}
+			if !a.due().After(a.begun) && !a.Stay {
+				return Result{}, fault.New(fault.Invalid, "the time limit leaves the guests no time: a checkpoint may take %s, and the margin is %s",
+					a.cost.Round(time.Second), a.Margin)
+			}
+			warning = Walltime
+		case warning = <-a.Warnings:
+		}
+		if warning == Continued {
+			a.askEnd(ctx)
+			continue
+		}
+		a.save(ctx, warning)
+		if warned = warning == Walltime && a.Stay; !warned {
+			return a.paused(warning, w), nil
+		}
+	}
+}
+
+// due returns when the last checkpoint must begin.
+func (a *attempt) due() time.Time { return a.end.Add(-a.Margin - a.cost) }
+
+// askEnd learns when the job's time is over. Without an answer, the previous one stays.
+func (a *attempt) askEnd(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, callBudget)
+	defer cancel()
+	end, err := a.End(ctx)
+	if err != nil {
+		a.Notice("cannot find out when the job's time is over: %v", err)
+		return
+	}
+	a.end = end
+}
+
+func (a *attempt) note(c *api.Cluster) {
+	a.first = cmp.Or(a.first, c)
+	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
+	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
+}
+
+// save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave.
+func (a *attempt) save(ctx context.Context, why Warning) {
+	if why == Lost {
+		a.Notice("the job's processes on its nodes have ended")
+		return
+	}
+	tries := hurriedTries
+	if a.Notice("taking a last checkpoint, because %s", reasons[why]); why == Walltime && !a.end.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, later(a.end.Add(-a.Margin/3), time.Now().Add(a.cost)))
+		defer cancel()
+		tries = math.MaxInt
+	}
+	asked, req := time.Now(), &api.CheckpointRequest{Cluster: a.cluster, RequestId: rand.Text()}
+	var result *api.Event
+	var last error
+	err := wait.Until(ctx, a.Poll, func() (bool, error) {
+		var err error
+		result, err = a.stream(ctx, func(c Conn) (grpc.ServerStreamingClient[api.Event], error) { return c.TakeCheckpoint(ctx, req) })
+		if tries--; err == nil || ctx.Err() == nil {
+			last = err
+		}
+		return err == nil || !passing(err) || tries == 0, nil
+	})
+	if result.GetCheckpoint() == nil {
+		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
+		return
+	}
+	a.saved = true
+	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
+}
+
+var reasons = map[Warning]string{Terminate: "the job is being terminated", Walltime: "the job's time is nearly over"}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// paused returns the result of an attempt that has to leave. Its guests may have finished meanwhile.
+func (a *attempt) paused(why Warning, w *watcher) Result {
+	select {
+	case end := <-w.ended:
+		if end.err == nil {
+			return Result{Outcome: Finished, Status: end.status}
+		}
+	default:
+	}
+	if why == Walltime && !a.saved {
+		return Result{Outcome: Stuck}
+	}
+	return Result{Outcome: Paused}
+}
+
+// leave gives the cluster back. If that fails, the nodes end the guests when the job ends.
+func (a *attempt) leave(ctx context.Context, finished bool) {
+	budget := callBudget
+	if left := time.Until(a.end); left > 0 {
+		budget = min(budget, left/2) // the job may still have to requeue itself
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), budget)
+	defer cancel()
+	var last error
+	err := wait.Until(ctx, a.Poll, func() (bool, error) {
+		last = a.call(ctx, func(c Conn) error {
+			_, err := c.EndAttempt(ctx, &api.EndAttemptRequest{Finished: finished})
+			return err
+		})
+		return last == nil || !passing(last) || !finished, nil
+	})
+	if err = cmp.Or(last, err); err != nil && a.cluster != "" {
+		a.Notice("cannot stop the guests, so they end with the job: %v", err)
+	}
+}

@@ -1,0 +1,101 @@
+// Package batch holds the commands for batch jobs: "fermata job", which works with any batch system, and
+// "fermata slurm", which is made of it.
+package batch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/user"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/nodeagent/admission"
+	"fermata/protocol/fault"
+	"fermata/protocol/identity"
+)
+
+// Commands returns the commands of this package.
+func Commands(o *verb.Operator) []*cobra.Command {
+	return []*cobra.Command{
+		verb.Group("slurm", "Run clusters in Slurm jobs", newSlurmRunCommand(o), newSlurmHookCommand(o), newSlurmDoctorCommand(o)),
+		verb.Group("job", "Run clusters in the jobs of any batch system",
+			newBeginCommand(o), newRunCommand(o), newCheckpointCommand(o), newEndCommand(o), newAnchorCommand(o)),
+	}
+}
+
+// node is this machine, as the configuration file of its agent describes it.
+type node struct{ config string }
+
+func (n *node) addFlag(c *cobra.Command) {
+	c.Flags().StringVar(&n.config, "config", config.AgentPath, "agent `FILE`")
+}
+
+func (n node) read() (f config.Agent, jobs admission.Dir, err error) {
+	err = config.Read(n.config, &f)
+	if f.JobsDir == "" {
+		return f, admission.DefaultDir, err
+	}
+	return f, admission.Dir(f.JobsDir), err
+}
+
+// admit lets a job of a user have guests on this node.
+func (n node) admit(job admission.Job) error {
+	f, jobs, err := n.read()
+	if err != nil {
+		return err
+	}
+	if f.Plaintext {
+		return fault.New(fault.Invalid, "jobs need certificates, but %s says plaintext", n.config)
+	}
+	id, err := identity.Load(f.Certificate, f.Key, f.CA)
+	if err != nil {
+		return err
+	}
+	job.Coordinators = f.Coordinators
+	return jobs.Admit(job, id)
+}
+
+// end removes the guests and the certificate of a job from this node.
+func (n node) end(ctx context.Context, id string) error {
+	_, jobs, err := n.read()
+	if err != nil {
+		return err
+	}
+	return jobs.End(ctx, id)
+}
+
+// jobOf returns a job with the credentials of a user, who is given by name or by number.
+func jobOf(id, name string) (job admission.Job, err error) {
+	lookUp := user.Lookup
+	if _, err := strconv.ParseUint(name, 10, 32); err == nil {
+		lookUp = user.LookupId
+	}
+	u, err := lookUp(name)
+	if err != nil {
+		return job, fault.Wrap(fault.NotFound, err, "")
+	}
+	groups, err := u.GroupIds()
+	if err != nil {
+		return job, fmt.Errorf("list the groups of %s: %w", u.Username, err)
+	}
+	var numbers []uint32
+	for _, text := range append([]string{u.Uid, u.Gid}, groups...) {
+		n, parseErr := strconv.ParseUint(text, 10, 32)
+		numbers, err = append(numbers, uint32(n)), errors.Join(err, parseErr)
+	}
+	return admission.Job{ID: id, UID: numbers[0], GID: numbers[1], Groups: numbers[2:]}, err
+}
+
+// call connects to the leader, and makes calls.
+func call(ctx context.Context, target remote.Target, calls func(*remote.Conn) error) error {
+	conn, err := remote.Dial(ctx, target)
+	if err != nil {
+		return err
+	}
+	return errors.Join(calls(conn), conn.Close())
+}

@@ -1,0 +1,177 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/cmd/internal/view"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// names are the flags that name a job and its cluster. Each defaults to the other.
+type names struct{ job, key string }
+
+func (n *names) addFlags(c *cobra.Command) {
+	c.Flags().StringVar(&n.job, "job", "", "`ID` of the job (default: the key)")
+	c.Flags().StringVar(&n.key, "key", "", "`NAME` of its cluster (default: the ID)")
+	c.MarkFlagsOneRequired("job", "key")
+}
+
+func (n names) id() string { return remote.JobID(cmp.Or(n.job, n.key)) }
+
+func newBeginCommand(*verb.Operator) *cobra.Command {
+	var n names
+	var here node
+	var user string
+	c := &cobra.Command{
+		Use:   "begin --job ID --user USER",
+		Short: "Admit a job on this node (for a prolog)",
+		Long: `Allow a job to have guests on this node, and give its user a certificate for
+that. Run it as root on each node of the job, before the job starts. It needs
+neither the agent nor a coordinator, and may be repeated.`,
+		Example: `  fermata job begin --job "$PBS_JOBID" --user alice`,
+		Args:    cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			job, err := jobOf(n.id(), user)
+			if err == nil {
+				err = here.admit(job)
+			}
+			return verb.Attempt("begin job "+n.id(), err)
+		},
+	}
+	n.addFlags(c)
+	here.addFlag(c)
+	c.Flags().StringVar(&user, "user", "", "name or number of the job's `USER`")
+	verb.Require(c, "user")
+	return c
+}
+
+func newEndCommand(*verb.Operator) *cobra.Command {
+	var n names
+	var here node
+	c := &cobra.Command{
+		Use:   "end --job ID",
+		Short: "Remove a job from this node (for an epilog)",
+		Long: `End the guests that a job has on this node, and remove their memory and the
+job's certificate. Its checkpoints remain. Run it as root on each node of the
+job. It needs neither the agent nor a coordinator, and may be repeated.`,
+		Example: `  fermata job end --job "$PBS_JOBID"`,
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			return verb.Attempt("end job "+n.id(), here.end(c.Context(), n.id()))
+		},
+	}
+	n.addFlags(c)
+	here.addFlag(c)
+	return c
+}
+
+func newCheckpointCommand(o *verb.Operator) *cobra.Command {
+	var n names
+	c := &cobra.Command{
+		Use:   "checkpoint --job ID",
+		Short: "Take a checkpoint of a job's cluster",
+		Long: `Take a checkpoint of a job's cluster, and wait until it is durable. Run it on a
+node of the job, as its user or as root.`,
+		Example: `  fermata job checkpoint --job "$LSB_JOBID"`,
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			ctx := c.Context()
+			job, err := remote.JobsDir(o.Env.Getenv).Find(n.id())
+			if err == nil {
+				err = call(ctx, remote.JobTarget(job), func(conn *remote.Conn) error { return checkpointOwn(ctx, o, conn) })
+			}
+			return verb.Attempt("checkpoint job "+n.id(), app.Cause(ctx, err))
+		},
+	}
+	n.addFlags(c)
+	return o.Reads(c)
+}
+
+func checkpointOwn(ctx context.Context, o *verb.Operator, conn *remote.Conn) error {
+	own, err := conn.ListClusters(ctx, &api.ListClustersRequest{})
+	if err != nil {
+		return err
+	}
+	if len(own.GetClusters()) == 0 {
+		return fault.New(fault.NotFound, "the job has no cluster")
+	}
+	result, err := resultOf(conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: own.Clusters[0].GetName()}))
+	if err != nil {
+		return err
+	}
+	return o.Print(view.OfCheckpoint(result.GetCheckpoint()))
+}
+
+// resultOf returns the last event of a call.
+func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (last *api.Event, _ error) {
+	for err == nil && last.GetResult() == nil {
+		last, err = events.Recv()
+	}
+	if errors.Is(err, io.EOF) {
+		err = fault.New(fault.Unknown, "the coordinator ended the call without a result")
+	}
+	return last, err
+}
+
+func newRunCommand(o *verb.Operator) *cobra.Command {
+	var n names
+	r := runner{env: o.Env}
+	var launcher, requeue string
+	var limit time.Duration
+	c := &cobra.Command{
+		Use:   "run SPECIFICATION --job ID",
+		Short: "Run a cluster in this job, or continue it",
+		Long: runText + `
+
+With more than one node, give --nodes and --launcher. --requeue is a shell
+command; without it, the job only exits with status 75.`,
+		Example: `  fermata job run cluster.yaml --job "$PBS_JOBID" --time 4h \
+    --nodes 4 --launcher 'pbsdsh --' --requeue 'qrerun $PBS_JOBID'`,
+		Args: verb.Names("SPECIFICATION"),
+		RunE: func(c *cobra.Command, args []string) error {
+			var end time.Time
+			if limit > 0 {
+				end = time.Now().Add(limit)
+			}
+			r.id, r.request.Key, r.launcher = n.id(), cmp.Or(n.key, n.id()), strings.Fields(launcher)
+			r.end = func(context.Context) (time.Time, error) { return end, nil }
+			if requeue != "" {
+				r.requeue = func(ctx context.Context) error { return shell(ctx, o.Env, requeue) }
+			}
+			if r.request.Nodes == 0 || r.request.Nodes > 1 && launcher == "" {
+				return app.Usagef("--nodes %d: want 1, or more together with --launcher", r.request.Nodes)
+			}
+			return r.run(c.Context(), args[0])
+		},
+	}
+	n.addFlags(c)
+	r.addFlags(c)
+	c.Flags().Uint32Var(&r.request.Nodes, "nodes", 1, "number of the job's nodes")
+	c.Flags().StringVar(&launcher, "launcher", "", "`COMMAND` that runs a program on each node")
+	c.Flags().StringVar(&requeue, "requeue", "", "`COMMAND` that requeues the job")
+	c.Flags().DurationVar(&limit, "time", 0, "`TIME` that the job has left (default: no limit)")
+	return c
+}
+
+func shell(ctx context.Context, env *app.Env, command string) error {
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
+	cmd.Stdout, cmd.Stderr = env.Stderr, env.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("%s: %w", command, err)
+	}
+	return nil
+}

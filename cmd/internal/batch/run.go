@@ -1,0 +1,198 @@
+package batch
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/cluster"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/coordinator/spec"
+	"fermata/nodeagent/admission"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// exitPaused is the exit status of a job that has not finished, and can go on later: EX_TEMPFAIL in sysexits.h.
+const exitPaused = 75
+
+const runText = `Start the cluster of a specification on the nodes of this job. If the cluster
+has a checkpoint, restart it from the newest one instead. The consoles of the
+guests go to standard output.
+
+The command ends when all guests have powered off, or with status N when a guest
+prints the line "fermata-exit N". After status 0, the checkpoints are deleted.
+
+Shortly before the job's time is over, and on SIGUSR1, it takes a checkpoint and
+does what --at-walltime says:
+  requeue  requeue the job, which then goes on from that checkpoint
+  end      exit with status 75; a new job with the same key goes on
+  ignore   let the guests run until the job is killed
+On SIGTERM it takes a checkpoint, too, and leaves.`
+
+const notAdmitted = "the prolog has not run or has failed; ask the administrator to run fermata slurm doctor on this node"
+
+// The values of --at-walltime.
+const (
+	atRequeue = "requeue"
+	atEnd     = "end"
+	atIgnore  = "ignore"
+)
+
+var atWalltimeNames = []string{atRequeue, atEnd, atIgnore}
+
+// runner runs one attempt of a job in some batch system.
+type runner struct {
+	env *app.Env
+
+	request          api.BeginAttemptRequest
+	atWalltime       string
+	margin, patience time.Duration
+
+	id          string
+	launcher    []string // starts a program on each node; empty: there is only this one
+	passesInput bool     // the launcher passes the end of its input on
+	end         func(context.Context) (time.Time, error)
+	requeue     func(context.Context) error // nil: the job cannot be requeued
+}
+
+func (r *runner) addFlags(c *cobra.Command) {
+	f := c.Flags()
+	f.StringVar(&r.request.Every, "interval", "", "`TIME` between checkpoints, auto or never")
+	f.BoolVar(&r.request.Fresh, "fresh", false, "give up the checkpoints, and boot the guests")
+	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do in the end")
+	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
+	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
+	verb.Complete(c, "at-walltime", atWalltimeNames)
+}
+
+func (r *runner) check() error {
+	errs := []error{api.CheckJobWord("key", r.request.Key)}
+	if !slices.Contains(atWalltimeNames, r.atWalltime) {
+		errs = append(errs, app.Usagef("--at-walltime %q: want requeue, end or ignore", r.atWalltime))
+	}
+	if r.margin < 0 || r.patience < 0 {
+		errs = append(errs, app.Usagef("--margin and --patience must not be negative"))
+	}
+	if r.request.Every != "" {
+		_, err := spec.ScheduleOf(&api.CheckpointSchedule{Every: r.request.Every})
+		errs = append(errs, fault.Wrap(fault.Invalid, err, "--interval"))
+	}
+	return errors.Join(errs...)
+}
+
+func (r *runner) run(ctx context.Context, specFile string) (err error) {
+	if err := r.check(); err != nil {
+		return err
+	}
+	if _, r.request.SpecYaml, err = cluster.LoadSpec(r.env, specFile); err != nil {
+		return err
+	}
+	jobs := remote.JobsDir(r.env.Getenv)
+	job, err := jobs.Find(r.id)
+	if err != nil {
+		return fault.WithHint(err, notAdmitted)
+	}
+	result, err := r.lead(ctx, jobs, job)
+	switch {
+	case err != nil:
+		return err
+	case result.Outcome == attempt.Finished && result.Status == 0:
+		return nil
+	case result.Outcome == attempt.Finished:
+		return app.Status(result.Status)
+	case result.Outcome == attempt.Stuck:
+		r.env.Notice("this attempt has saved no work, so the job is not requeued")
+	case r.atWalltime != atEnd && r.requeue != nil:
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		r.env.Notice("requeueing the job")
+		if err = r.requeue(ctx); err == nil {
+			return app.Status(exitPaused)
+		}
+		r.env.Notice("the job was not requeued by itself: %v", err)
+	}
+	r.env.Notice("a job with the key %s continues from the newest checkpoint", r.request.Key)
+	return app.Status(exitPaused)
+}
+
+// lead anchors a new attempt on all nodes, and leads it.
+func (r *runner) lead(ctx context.Context, jobs admission.Dir, job admission.Job) (attempt.Result, error) {
+	lead, err := job.Lead()
+	if err != nil {
+		return attempt.Result{}, fault.WithHint(err, "a job can run only one cluster")
+	}
+	defer lead.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	warnings := make(chan attempt.Warning, 1)
+	warn := func(w attempt.Warning) {
+		select {
+		case warnings <- w:
+		case <-ctx.Done():
+		}
+	}
+	signals := r.env.TakeSignals(syscall.SIGUSR1, syscall.SIGCONT)
+	go func() { // it ends with the process
+		for s := range signals {
+			warn(warningOf(s))
+		}
+	}()
+	a, err := r.launchAnchors(jobs, warn)
+	if err != nil {
+		return attempt.Result{}, err
+	}
+	defer func() {
+		cancel()
+		_ = lead.Close() // first, because this node's anchor waits for that
+		a.dismiss(context.WithoutCancel(ctx))
+	}()
+	if ready, err := r.awaitAnchors(a, warnings); !ready {
+		return attempt.Result{Outcome: attempt.Paused}, err
+	}
+	return attempt.Run(ctx, attempt.Config{
+		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, remote.JobTarget(job)) },
+		Request: &r.request, End: r.end, Warnings: warnings,
+		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
+		Console: r.env.Stdout, Notice: r.env.Notice,
+	})
+}
+
+// awaitAnchors reports whether the job has anchors on all its nodes in time.
+func (r *runner) awaitAnchors(a *anchors, warnings <-chan attempt.Warning) (bool, error) {
+	for limit := time.After(max(r.patience, time.Minute)); ; {
+		select {
+		case <-a.ready:
+			return true, nil
+		case <-limit:
+			r.env.Notice("the job has not started its process on each of its %d nodes in time", r.request.Nodes)
+			return false, nil
+		case w := <-warnings:
+			if w == attempt.Lost {
+				return false, fault.New(fault.Unavailable, "cannot start a process on each node of the job")
+			}
+			if w != attempt.Continued {
+				return false, nil
+			}
+		}
+	}
+}
+
+func warningOf(s os.Signal) attempt.Warning {
+	switch s {
+	case syscall.SIGUSR1:
+		return attempt.Walltime
+	case syscall.SIGCONT:
+		return attempt.Continued
+	default:
+		return attempt.Terminate
+	}
+}

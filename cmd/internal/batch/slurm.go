@@ -1,0 +1,138 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/doctor"
+	"fermata/cmd/internal/slurm"
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// jobOptions are the flags that the environment of a job and its comment can set, too.
+var jobOptions = []string{"key", "interval", "at-walltime", "margin"}
+
+func newSlurmRunCommand(o *verb.Operator) *cobra.Command {
+	r := runner{env: o.Env, passesInput: true}
+	var group int
+	c := &cobra.Command{
+		Use:   "run SPECIFICATION",
+		Short: "Run a cluster in this job, or continue it",
+		Long: runText + `
+
+The cluster belongs to the job. With --key, it belongs to that name, so that a
+later job can continue it. Each task of an array has a cluster of its own.
+
+--key, --interval, --at-walltime and --margin can also be set by variables such
+as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`,
+		Example: `  sbatch -N 4 -t 4:00:00 --wrap 'exec fermata slurm run cluster.yaml'`,
+		Args:    verb.Names("SPECIFICATION"),
+		RunE: func(c *cobra.Command, args []string) error {
+			slurm.EnsurePath()
+			job, err := slurm.JobOf(o.Env.Getenv)
+			if err == nil && c.Flags().Changed("het-group") {
+				job, err = job.Component(group)
+			}
+			if err == nil {
+				err = takeOptions(c, o.Env, job)
+			}
+			if err != nil {
+				return err
+			}
+			if r.request.Key != "" && job.Task != "" {
+				r.request.Key += "-" + job.Task
+			}
+			// Slurm uses IDs again, so a job must not inherit by its ID. After a requeue, --fresh has been done.
+			r.request.Fresh = job.Restarts == 0 && (r.request.Fresh || r.request.Key == "")
+			r.id, r.request.Key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
+			r.launcher, r.end, r.requeue = job.Launcher(), job.End, job.Requeue
+			return r.run(c.Context(), args[0])
+		},
+	}
+	r.addFlags(c)
+	c.Flags().StringVar(&r.request.Key, "key", "", "`NAME` of the cluster (default: the job's ID)")
+	c.Flags().IntVar(&group, "het-group", 0, "component `N` of a heterogeneous job")
+	return c
+}
+
+// takeOptions sets the flags that were not given, from the environment or else from the job's comment.
+func takeOptions(c *cobra.Command, env *app.Env, job slurm.Job) error {
+	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
+	defer cancel()
+	comment, err := job.CommentOptions(ctx)
+	if err != nil { // it may name the key
+		return fault.Wrap(fault.Unavailable, err, "read the comment of the job")
+	}
+	for name := range comment {
+		if !slices.Contains(jobOptions, name) {
+			return fault.WithHint(app.Usagef("the comment of the job has the unknown option %q", name), text.DidYouMean(name, jobOptions))
+		}
+	}
+	for _, name := range jobOptions {
+		variable := "FERMATA_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+		value := cmp.Or(env.Getenv("SLURM_"+variable), env.Getenv(variable), comment[name]) // the plugin sets the first
+		if value == "" || c.Flags().Changed(name) {
+			continue
+		}
+		if err := c.Flags().Set(name, value); err != nil {
+			return app.Usage(err)
+		}
+	}
+	return nil
+}
+
+func newSlurmDoctorCommand(o *verb.Operator) *cobra.Command {
+	h := hook{Operator: o}
+	c := &cobra.Command{
+		Use:   "doctor",
+		Short: "Check the configuration of Slurm, and suggest fixes",
+		Long: `Check whether jobs can run clusters, and say how to fix each problem. Run it as
+root on a compute node, and on the machine of slurmctld. If a check is marked
+fail!, jobs cannot run clusters, and the exit status is 7 (unavailable).`,
+		Example: `  fermata slurm doctor`,
+		Args:    cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			settings, err := slurm.ReadSettings(c.Context())
+			if err != nil {
+				return fault.Wrap(fault.Unavailable, err, "read the configuration of Slurm")
+			}
+			report := doctor.Report{Checks: append(settings.Checks(defaultHookTime), h.checkMachine(c.Context()))}
+			report.Host, _ = os.Hostname() // only informative
+			report.OK = len(report.Failed()) == 0
+			if err := o.Print(report); err != nil || report.OK {
+				return err
+			}
+			return fault.New(fault.Unavailable, "jobs cannot run clusters until these checks pass: %s", strings.Join(report.Failed(), ", "))
+		},
+	}
+	h.here.addFlag(c)
+	return o.Reads(c)
+}
+
+// checkMachine checks what the hook needs on this machine: an agent on a node, and else a coordinator.
+func (h *hook) checkMachine(ctx context.Context) doctor.Check {
+	c, ask := doctor.Check{Name: "agent", Required: true, Remedy: "start the agent of this node; see fermata doctor"}, h.askAgent
+	if _, err := os.Stat(h.here.config); err != nil {
+		c = doctor.Check{Name: "coordinator", Remedy: fmt.Sprintf(
+			"a compute node needs %s; the machine of slurmctld needs operator.yaml, and a certificate that SlurmUser can read", h.here.config)}
+		ask = h.askCoordinator
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultHookTime)
+	defer cancel()
+	if err := ask(ctx); err != nil {
+		c.Status, c.Found = doctor.Fail, text.OneLine(err)
+		return c
+	}
+	c.Status, c.Found, c.Remedy = doctor.OK, "answers", ""
+	return c
+}

@@ -1,0 +1,184 @@
+// Package slurm has what Fermata knows about Slurm: the environment of jobs and hooks, its commands, and what a
+// site must configure.
+package slurm
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/wait"
+)
+
+// Job is a job as its environment, or that of a hook, describes it.
+type Job struct {
+	ID       string // unique, also for a task of an array and a component of a heterogeneous job; survives requeues
+	Task     string // index in its array; empty: none
+	Nodes    int
+	Restarts int
+
+	ref    string   // for Slurm's commands, to which the ID of an array's last task means the whole array
+	step   []string // options that make srun use this job
+	getenv func(string) string
+}
+
+// JobOf returns the job of an environment.
+func JobOf(getenv func(string) string) (Job, error) {
+	j := Job{ID: getenv("SLURM_JOB_ID"), ref: getenv("SLURM_JOB_ID"), getenv: getenv}
+	if _, err := strconv.ParseUint(j.ID, 10, 64); err != nil {
+		return j, fault.New(fault.Invalid, "this is not a Slurm job: SLURM_JOB_ID is %q", j.ID)
+	}
+	if array, task := getenv("SLURM_ARRAY_JOB_ID"), getenv("SLURM_ARRAY_TASK_ID"); array != "" && task != "" {
+		j.Task, j.ref = task, array+"_"+task
+	}
+	j.step = []string{"--jobid=" + j.ID}
+	j.Nodes, _ = strconv.Atoi(getenv("SLURM_JOB_NUM_NODES"))    // hooks have none
+	j.Restarts, _ = strconv.Atoi(getenv("SLURM_RESTART_COUNT")) // the first attempt has none
+	return j, nil
+}
+
+// Component returns a component of a heterogeneous job.
+func (j Job) Component(group int) (Job, error) {
+	suffix := "_HET_GROUP_" + strconv.Itoa(group)
+	if j.ID = j.getenv("SLURM_JOB_ID" + suffix); j.ID == "" {
+		return j, fault.New(fault.Invalid, "the job has no component %d", group)
+	}
+	j.Nodes, _ = strconv.Atoi(j.getenv("SLURM_JOB_NUM_NODES" + suffix)) // Slurm sets both
+	j.ref = j.getenv("SLURM_JOB_ID_HET_GROUP_0")
+	j.step = []string{"--jobid=" + j.ref, "--het-group=" + strconv.Itoa(group)}
+	return j, nil
+}
+
+// EnsurePath gives this process a PATH if it has none, like a hook, or a job that was submitted with --export=NONE.
+func EnsurePath() {
+	if os.Getenv("PATH") == "" {
+		_ = os.Setenv("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin") // the name is valid
+	}
+}
+
+// run runs a command of Slurm, and returns its output.
+func run(ctx context.Context, name string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, name, args...)
+	own := func(v string) bool { return strings.HasPrefix(v, "SQUEUE_") } // a user's filters could hide the job
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), own), "SLURM_TIME_FORMAT=%s")
+	var complaints bytes.Buffer
+	cmd.Stderr = &complaints
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w: %s", name, args[0], err, strings.TrimSpace(complaints.String()))
+	}
+	return strings.TrimSpace(string(out)), nil
+}
+
+// field returns what squeue(1) prints about the job for a format. Of several components, it takes the first.
+func (j Job) field(ctx context.Context, format string) (string, error) {
+	out, err := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--format", format)
+	first, _, _ := strings.Cut(out, "\n")
+	return first, err
+}
+
+// End returns when the job's time is over, or the zero time if it has no limit. The environment of Slurm 23.02 and
+// later says so, too, but is out of date after a suspension or a change of the limit.
+func (j Job) End(ctx context.Context) (time.Time, error) {
+	end, err := j.field(ctx, "%e")
+	if err != nil {
+		if end = j.getenv("SLURM_JOB_END_TIME"); end == "" {
+			return time.Time{}, err
+		}
+	}
+	if seconds, err := strconv.ParseInt(end, 10, 64); err == nil {
+		return time.Unix(seconds, 0), nil
+	}
+	return time.Time{}, nil // NONE, N/A or Unknown
+}
+
+// commentPrefix begins the word of a job's comment that has options, such as fermata:interval=10m,key=sim.
+const commentPrefix = "fermata:"
+
+// CommentOptions returns the options in the job's comment.
+func (j Job) CommentOptions(ctx context.Context) (map[string]string, error) {
+	comment, err := j.field(ctx, "%k")
+	return parseComment(comment), err
+}
+
+func parseComment(comment string) map[string]string {
+	options := map[string]string{}
+	for word := range strings.FieldsSeq(comment) {
+		if list, ours := strings.CutPrefix(word, commentPrefix); ours {
+			for option := range strings.SplitSeq(list, ",") {
+				if name, value, _ := strings.Cut(option, "="); name != "" {
+					options[name] = value
+				}
+			}
+		}
+	}
+	return options
+}
+
+// Announced reports whether a hook can tell that the job uses Fermata, by its comment or by the SPANK plugin.
+func (j Job) Announced() bool {
+	return j.getenv("SPANK_FERMATA") != "" || strings.Contains(j.getenv("SLURM_JOB_COMMENT"), commentPrefix)
+}
+
+// Launcher returns the command that starts one process on each node of the job, with all of the job's resources there.
+func (j Job) Launcher() []string {
+	n := strconv.Itoa(max(j.Nodes, 1))
+	return slices.Concat([]string{"srun"}, j.step, []string{
+		"--job-name=fermata", "--nodes=" + n, "--ntasks=" + n, "--ntasks-per-node=1", "--overlap", "--whole", "--cpu-bind=none",
+		"--mpi=none", "--kill-on-bad-exit=0", "--wait=0", "--quiet", "--input=all",
+	})
+}
+
+// Requeue requeues the job, unless it is ending already. Without the word Incomplete, a job that was just cancelled
+// would come back.
+func (j Job) Requeue(ctx context.Context) error {
+	_, err := run(ctx, "scontrol", "requeue", "Incomplete", j.ref)
+	return err
+}
+
+// AwaitPending waits until a job has left its nodes, and reports whether it has been requeued.
+func (j Job) AwaitPending(ctx context.Context) (pending bool, err error) {
+	err = wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() (bool, error) {
+		state, err := j.field(ctx, "%T")
+		pending = state == "PENDING"
+		return state != "COMPLETING", err
+	})
+	return pending, err
+}
+
+// Hasten lets a job that was requeued start at once. Slurm makes it wait until its old credentials have expired,
+// which takes two minutes by default.
+func (j Job) Hasten(ctx context.Context) error {
+	_, err := run(ctx, "scontrol", "update", "JobId="+j.ref, "StartTime=now")
+	return err
+}
+
+// AwaitPlan waits until the backfill scheduler has chosen nodes for a pending job, and returns them. It returns none
+// if the job is no longer pending.
+func (j Job) AwaitPlan(ctx context.Context) (nodes []string, err error) {
+	err = wait.Backoff(ctx, time.Second, time.Minute, func() (bool, error) {
+		line, err := j.field(ctx, "%T %Y")
+		state, planned, _ := strings.Cut(line, " ")
+		if err != nil || state != "PENDING" || cmp.Or(planned, "(null)") == "(null)" {
+			return state != "PENDING", err
+		}
+		names, err := run(ctx, "scontrol", "show", "hostnames", planned)
+		nodes = strings.Fields(names)
+		return true, err
+	})
+	return nodes, err
+}
+
+// Drain drains a node. Slurm keeps this reason when the hook then fails, instead of its own "Prolog error".
+func Drain(ctx context.Context, node, reason string) error {
+	_, err := run(ctx, "scontrol", "update", "NodeName="+node, "State=DRAIN", "Reason="+strings.ReplaceAll(reason, `"`, "'"))
+	return err
+}

@@ -1,0 +1,26 @@
+package main
+
+import (
+	"bytes"
+	"testing"
+
+	"fermata/experiments/result"
+	"fermata/protocol/mustrun"
+)
+
+func TestRun_Quick(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.FUSE, mustrun.Slurm, mustrun.Etcd, mustrun.GuestImage)
+	var out bytes.Buffer
+	if err := run(t.Context(), []string{"-quick", "-o", "json", "-guest-dir", mustrun.GuestDir(t), "-configs", "../../configs"}, &out, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+	doc, err := result.Decode[row](&out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range doc.Rows {
+		if r.Finding != "" {
+			t.Errorf("%s: %s", r.Scenario, r.Finding)
+		}
+	}
+}
