@@ -26,6 +26,7 @@ const (
 func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err error) {
 	c, err := j.Store.Cluster(ctx, cluster)
 	now, expiry := j.Clock.Now(), c.Job.Ended.Add(j.Expiry)
+	broken := c.State == api.ClusterState_CLUSTER_STATE_BROKEN // a lost node may still have guests
 	switch {
 	case err != nil:
 		return now, err
@@ -36,18 +37,29 @@ func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err er
 			return now.Add(lookEvery), err
 		}
 		return now, j.release(ctx, c, false)
-	case !atRest(c):
+	case !atRest(c), broken && j.nodesAreBack(c):
 		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
 	case c.Job.Void:
 		if err := j.discard(ctx, c); fault.ClassOf(err) != fault.Busy {
 			return now, err
 		}
 		return now.Add(deleteRetry), nil
+	case now.Before(expiry) && broken:
+		return now.Add(lookEvery), nil
 	case now.Before(expiry):
 		return expiry, nil
 	default:
 		return now, j.release(ctx, c, true)
 	}
+}
+
+func (j *Jobs) nodesAreBack(c store.Cluster) bool {
+	for _, node := range c.Assignments {
+		if j.Nodes.Lost(node) != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // unchanged returns a check that no other attempt has taken a cluster since c was read.

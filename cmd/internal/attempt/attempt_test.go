@@ -61,6 +61,15 @@ func TestRun_FreshGivesUpCheckpoints(t *testing.T) {
 	}
 }
 
+func TestRun_GuestsEndAlthoughTheFirstStopFails(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	j := s.admit(uid, "1", s.nodes[0]).launch(true).running()
+	s.nodes[0].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "not now"))
+	j.warnings <- attempt.Lost
+	s.await("the guests end", func() bool { return len(s.epochs()) == 0 })
+}
+
 func TestRun_RefusesAKeyThatIsInUse(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
