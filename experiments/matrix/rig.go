@@ -26,7 +26,7 @@ const (
 	pauseBudget = time.Second
 	tick        = 500 * time.Millisecond // between two heartbeats of a guest
 
-	reachBudget   = 30 * time.Second  // limit until a command reaches its step
+	reachBudget   = 90 * time.Second  // limit until a command reaches its step
 	commandBudget = 100 * time.Second // limit until a command ends
 	restBudget    = 2 * time.Minute   // limit of each wait after that
 )

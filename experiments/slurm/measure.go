@@ -81,5 +81,4 @@ func (j *job) fail() {
 	j.t.must(labrun.Kill(leaders...))
 	j.t.await("the job to leave its nodes", func() bool { return j.field("State") == "PENDING" })
 	j.t.admin("scontrol", "release", j.id)
-	_, _ = j.t.Run(j.t.ctx, site.Head, site.Root, "scontrol", "update", "JobId="+j.id, "StartTime=now") // it may run already
 }

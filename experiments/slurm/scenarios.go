@@ -338,10 +338,7 @@ func outage(t *trial, cause func(*trial) (heal func() error)) {
 		defer func() { t.must(heal()) }()
 		t.admin("scontrol", "requeue", j.id)
 		t.sbatch(site.Bob, "--nodes=3", "--wrap=srun true").ends("COMPLETED", 0)
-		t.await("the next attempt", func() bool {
-			_, _ = t.Run(t.ctx, site.Head, site.Root, "scontrol", "update", "JobId="+j.id, "StartTime=now") // the hook may not know the job
-			return j.field("State") == "RUNNING"
-		})
+		t.await("the next attempt", func() bool { return j.field("State") == "RUNNING" })
 	})
 	j.succeeds()
 }

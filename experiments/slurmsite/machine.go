@@ -35,6 +35,7 @@ const machineScript = `set -e
 hostname "$NAME"
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir /run/fermata-jobs /run/slurmd
+ln -s "$PWD/munge" /run/munge
 [ -z "$JOBS" ] || mount --bind "$JOBS" /run/fermata-jobs
 for group in $GROUPS_OF_SITE; do mount --bind "$group" "${group%/*}"; done
 mount --bind local /usr/local

@@ -104,10 +104,10 @@ func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
 		}
 	}
 	head := s.machines[Head]
-	err = head.daemon(Root, "munged", "--foreground", "--force", "--socket", s.path("munge/socket"), "--key-file", s.path("munge/key"),
+	err = head.daemon(Root, "munged", "--foreground", "--force", "--socket", s.path("munge/munge.socket.2"), "--key-file", s.path("munge/key"),
 		"--pid-file", s.path("munge/pid"), "--seed-file", s.path("munge/seed"))
 	if err == nil {
-		err = labrun.Poll(ctx, budget, "munged", func() (bool, error) { _, err := os.Stat(s.path("munge/socket")); return err == nil, nil })
+		err = labrun.Poll(ctx, budget, "munged", func() (bool, error) { _, err := os.Stat(s.path("munge/munge.socket.2")); return err == nil, nil })
 	}
 	if err := errors.Join(err, head.daemon(Root, "slurmctld", "-D", "-c")); err != nil {
 		return nil, err
@@ -176,7 +176,6 @@ func (s *Site) slurmConf() string {
 	return strings.ReplaceAll(`ClusterName=site
 SlurmctldHost=head
 SlurmUser=slurm
-AuthInfo=socket=DIR/munge/socket
 StateSaveLocation=DIR/state
 SlurmdSpoolDir=/run/slurmd
 SlurmctldPidFile=DIR/state/pid

@@ -52,7 +52,7 @@ func newSlurmHookCommand(o *verb.Operator) *cobra.Command {
 		Long: `Do what the hook in SLURM_SCRIPT_CONTEXT needs:
   Prolog           admit the job on this node, and give it a certificate
   Epilog           remove its guests and its certificate from this node
-  EpilogSlurmctld  tell the coordinator, and let a requeued job start at once
+  EpilogSlurmctld  tell the coordinator that the attempt has ended
   PrologSlurmctld  check that a coordinator leads, if the job says that it
                    uses Fermata
 
@@ -186,7 +186,7 @@ func (h *hook) controllerProlog(ctx context.Context) error {
 	return h.askCoordinator(ctx)
 }
 
-// controllerEpilog reports the end of a job. If the job has a cluster, another process goes on with followJob: Slurm
+// controllerEpilog reports the end of a job. To prefetch, another process goes on with followJob, because Slurm
 // does not requeue the job before this hook has ended.
 func (h *hook) controllerEpilog(ctx context.Context) error {
 	uid, err := strconv.ParseUint(h.Env.Getenv("SLURM_JOB_UID"), 10, 32)
@@ -199,7 +199,7 @@ func (h *hook) controllerEpilog(ctx context.Context) error {
 		reply, err = conn.EndJob(ctx, req)
 		return err
 	})
-	if fault.ClassOf(err) == fault.NotFound {
+	if fault.ClassOf(err) == fault.NotFound || err == nil && !h.prefetch {
 		return nil
 	}
 	self, selfErr := os.Executable()
@@ -211,14 +211,8 @@ func (h *hook) controllerEpilog(ctx context.Context) error {
 	return cmd.Start()
 }
 
-// followJob lets a job that was requeued start at once. While the job waits for nodes, these read its checkpoint.
+// followJob makes the next nodes of a job read its checkpoint while the job waits for them.
 func (h *hook) followJob(ctx context.Context) error {
-	if pending, err := h.job.AwaitPending(ctx); !pending {
-		return err
-	}
-	if err := h.job.Hasten(ctx); err != nil || !h.prefetch {
-		return err
-	}
 	nodes, err := h.job.AwaitPlan(ctx)
 	if len(nodes) == 0 {
 		return err

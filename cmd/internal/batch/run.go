@@ -58,6 +58,7 @@ type runner struct {
 	margin, patience time.Duration
 
 	id          string
+	requeued    bool     // this is not the first attempt
 	launcher    []string // starts a program on each node; empty: there is only this one
 	passesInput bool     // the launcher passes the end of its input on
 	end         func(context.Context) (time.Time, error)
@@ -96,12 +97,11 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 	if _, r.request.SpecYaml, err = cluster.LoadSpec(r.env, specFile); err != nil {
 		return err
 	}
-	jobs := remote.JobsDir(r.env.Getenv)
-	job, err := jobs.Find(r.id)
-	if err != nil {
-		return fault.WithHint(err, notAdmitted)
+	result, err := r.lead(ctx, remote.JobsDir(r.env.Getenv))
+	if r.requeued && fault.ClassOf(err) == fault.Unavailable { // Slurm may skip the prolog if it has seen the job lately
+		r.env.Notice("%v", err)
+		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
-	result, err := r.lead(ctx, jobs, job)
 	switch {
 	case err != nil:
 		return err
@@ -125,7 +125,11 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 }
 
 // lead anchors a new attempt on all nodes, and leads it.
-func (r *runner) lead(ctx context.Context, jobs admission.Dir, job admission.Job) (attempt.Result, error) {
+func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, error) {
+	job, err := jobs.Find(r.id)
+	if err != nil {
+		return attempt.Result{}, fault.WithHint(err, notAdmitted)
+	}
 	lead, err := job.Lead()
 	if err != nil {
 		return attempt.Result{}, fault.WithHint(err, "a job can run only one cluster")

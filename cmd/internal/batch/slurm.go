@@ -55,7 +55,7 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 			// Slurm uses IDs again, so a job must not inherit by its ID. After a requeue, --fresh has been done.
 			r.request.Fresh = job.Restarts == 0 && (r.request.Fresh || r.request.Key == "")
 			r.id, r.request.Key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
-			r.launcher, r.end, r.requeue = job.Launcher(), job.End, job.Requeue
+			r.launcher, r.end, r.requeue, r.requeued = job.Launcher(), job.End, job.Requeue, job.Restarts > 0
 			return r.run(c.Context(), args[0])
 		},
 	}

@@ -108,20 +108,17 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 		}
 		all = append(all, c)
 	}
-	hook := func(setting string, otherwise doctor.Status, without string) bool {
+	hook := func(setting string, otherwise doctor.Status, without string) {
 		err, found := s.hooked(setting), s[setting]
 		if err != nil {
 			found = err.Error()
 		}
 		check(setting, err == nil, otherwise, found, fmt.Sprintf("%s; set %s=/etc/slurm/fermata-hook in slurm.conf", without, setting))
-		return err == nil
 	}
 	check("version", s.atLeast(21, 8), doctor.Fail, s["SLURM_VERSION"], "srun needs --overlap and --whole; upgrade to Slurm 21.08 or later")
 	hook("Prolog", doctor.Fail, "jobs get no certificate")
 	hook("Epilog", doctor.Fail, "guests and certificates outlive their jobs")
-	check("PrologFlags", strings.Contains(s["PrologFlags"], "Alloc"), doctor.Fail, s["PrologFlags"],
-		"Slurm skips the prolog on a node that a requeued job has just left; add Alloc to PrologFlags")
-	hastened := hook("EpilogSlurmctld", doctor.Warn, "the cluster of a job that has lost a node stays running until the job's next attempt")
+	hook("EpilogSlurmctld", doctor.Warn, "the guests of a job that has lost a node may run on until the job's next attempt")
 
 	limit := s.seconds("PrologEpilogTimeout")
 	check("PrologEpilogTimeout", limit == 0 || limit > hookTime, doctor.Fail, s["PrologEpilogTimeout"],
@@ -138,12 +135,12 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 	check("PreemptMode", !strings.Contains(mode, "CANCEL"), doctor.Warn, mode,
 		"preempted jobs do not come back; use PreemptMode=REQUEUE, with a GraceTime that suffices for a checkpoint")
 
-	delay, remedy := "cred_expire", "set EpilogSlurmctld, or AuthInfo=cred_expire=10"
+	delay, remedy := "cred_expire", "add cred_expire=10 to AuthInfo"
 	if s.atLeast(25, 11) {
 		delay, remedy = "requeue_delay", "set SchedulerParameters=requeue_delay=5, or submit jobs with --requeue=expedite"
 	}
 	short := strings.Contains(s["AuthInfo"]+s["SchedulerParameters"], delay)
-	found := map[bool]string{true: "shortened", false: "two minutes"}[hastened || short]
-	check("wait after a requeue", hastened || short, doctor.Warn, found, remedy)
+	found := map[bool]string{true: "shortened", false: "two minutes"}[short]
+	check("wait after a requeue", short, doctor.Warn, found, remedy)
 	return all
 }

@@ -144,31 +144,14 @@ func (j Job) Requeue(ctx context.Context) error {
 	return err
 }
 
-// AwaitPending waits until a job has left its nodes, and reports whether it has been requeued.
-func (j Job) AwaitPending(ctx context.Context) (pending bool, err error) {
-	err = wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() (bool, error) {
-		state, err := j.field(ctx, "%T")
-		pending = state == "PENDING"
-		return state != "COMPLETING", err
-	})
-	return pending, err
-}
-
-// Hasten lets a job that was requeued start at once. Slurm makes it wait until its old credentials have expired,
-// which takes two minutes by default.
-func (j Job) Hasten(ctx context.Context) error {
-	_, err := run(ctx, "scontrol", "update", "JobId="+j.ref, "StartTime=now")
-	return err
-}
-
-// AwaitPlan waits until the backfill scheduler has chosen nodes for a pending job, and returns them. It returns none
-// if the job is no longer pending.
+// AwaitPlan waits until the backfill scheduler has chosen nodes for a job that was requeued, and returns them. It
+// returns none if the job does not wait for nodes.
 func (j Job) AwaitPlan(ctx context.Context) (nodes []string, err error) {
 	err = wait.Backoff(ctx, time.Second, time.Minute, func() (bool, error) {
 		line, err := j.field(ctx, "%T %Y")
 		state, planned, _ := strings.Cut(line, " ")
 		if err != nil || state != "PENDING" || cmp.Or(planned, "(null)") == "(null)" {
-			return state != "PENDING", err
+			return state != "PENDING" && state != "COMPLETING", err
 		}
 		names, err := run(ctx, "scontrol", "show", "hostnames", planned)
 		nodes = strings.Fields(names)

@@ -31,7 +31,7 @@ Prolog[0] = DIR/other
 Prolog[1] = DIR/hook
 Epilog = DIR/*
 EpilogSlurmctld = DIR/hook
-PrologFlags = Alloc
+AuthInfo = cred_expire=10
 PrologEpilogTimeout = 65534
 ProctrackType = proctrack/cgroup
 TaskPlugin = task/cgroup
@@ -42,8 +42,8 @@ KillWait = 30 sec
 		{"22.05", "20.11", "version"},
 		{"Prolog[1] = " + dir + "/hook", "", "Prolog"},
 		{dir + "/*", "(null)", "Epilog"},
-		{"EpilogSlurmctld", "Other", "EpilogSlurmctld,wait after a requeue"},
-		{"Alloc", "X11", "PrologFlags"},
+		{"EpilogSlurmctld", "Other", "EpilogSlurmctld"},
+		{"cred_expire=10", "(null)", "wait after a requeue"},
 		{"65534", "5", "PrologEpilogTimeout"},
 		{"30 sec", "2 sec", "KillWait"},
 	} {
