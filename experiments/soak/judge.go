@@ -111,18 +111,23 @@ func (v *verdict) judgeCheckpoints(s slice) {
 	}
 }
 
-// judgeCanaries reports only the first bad sample, because counts are cumulative.
+// judgeCanaries reports only the first sample with damage and the longest silence, because counts are cumulative.
 func (v *verdict) judgeCanaries(samples []sample) {
+	var damaged bool
+	var silence time.Duration
 	for i, s := range samples {
 		for _, c := range s.Canaries {
-			if c.Missing+c.Doubled+c.Reordered+c.Corrupt > 0 || c.Gap.Duration() > pauseBudget {
+			if c.Missing+c.Doubled+c.Reordered+c.Corrupt > 0 && !damaged {
+				damaged = true
 				v.find("sample %d: %+v", i+1, c)
-				return
 			}
-			if i == len(samples)-1 {
+			if silence = max(silence, c.Gap.Duration()); i == len(samples)-1 {
 				v.Received += c.Received
 			}
 		}
+	}
+	if silence > pauseBudget {
+		v.find("a silence of %.1f s", silence.Seconds())
 	}
 }
 

@@ -57,7 +57,7 @@ func TestJudge_FindsEachDefect(t *testing.T) {
 		"no checkpoint for":    func(s *slice) { s.History = s.History[3:] },
 		"c@18 instead of c@19": func(s *slice) { s.History[19].Operation.CheckpointID = "c@18" },
 		"Doubled:1":            func(s *slice) { s.Samples[5].Canaries[0].Doubled = 1 },
-		"Gap:11":               func(s *slice) { s.Samples[5].Canaries[0].Gap = 11 },
+		"silence of 11":        func(s *slice) { s.Samples[5].Canaries[0].Gap = 11 },
 		"descriptors: grown":   func(s *slice) { s.Samples[18].Sizes["descriptors"] = 200 },
 	} {
 		s := goodSlice()
