@@ -63,7 +63,9 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	c.SetAside(g)
 	g.CloseTool()
 	g.CloseHooks()
-	switch err := g.Attach(ctx); {
+	attaching, cancel := context.WithTimeout(ctx, attachBudget) // the next try finds out if the process has ended
+	defer cancel()
+	switch err := g.Attach(attaching); {
 	case errors.Is(err, vmm.ErrGone):
 	case err != nil:
 		return err
