@@ -230,7 +230,10 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 		case <-ctx.Done():
 			return Result{}, context.Cause(ctx)
 		case end := <-w.ended:
-			return Result{Outcome: Finished, Status: end.status}, end.err
+			if fault.ClassOf(end.err) != fault.Denied {
+				return Result{Outcome: Finished, Status: end.status}, end.err
+			}
+			warning = Lost // the coordinator has noticed it first
 		case c := <-w.seen:
 			a.note(c)
 			continue

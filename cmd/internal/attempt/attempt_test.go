@@ -70,6 +70,16 @@ func TestRun_GuestsEndAlthoughTheFirstStopFails(t *testing.T) {
 	s.await("the guests end", func() bool { return len(s.epochs()) == 0 })
 }
 
+func TestRun_PausesWhenItsAnchorHasEnded(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	j := s.admit(uid, "1", s.nodes[0]).launch(true).running()
+	j.epilog(j.nodes...)
+	if result, err := j.wait(); err != nil || result.Outcome != attempt.Paused {
+		t.Errorf("ended with %+v and %v, want a pause", result, err)
+	}
+}
+
 func TestRun_RefusesAKeyThatIsInUse(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
