@@ -26,7 +26,7 @@ func (s *operatorServer) EndJob(ctx context.Context, req *api.EndJobRequest) (*a
 		return nil, err
 	}
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.EndJobReply, error) {
-		cluster, err := l.jobs.EndJob(ctx, req.GetJob())
+		cluster, err := l.jobs.EndJob(ctx, req)
 		return &api.EndJobReply{Cluster: cluster}, err
 	})
 }

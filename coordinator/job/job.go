@@ -206,8 +206,11 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 	if err != nil {
 		return err
 	}
-	c, err := j.end(ctx, func(holder store.Job) bool { return holder.Is(caller) }, finished)
+	c, err := j.find(ctx, func(holder store.Job) bool { return holder.Is(caller) })
 	if err != nil || c.Name == "" {
+		return err
+	}
+	if err := j.release(ctx, c, finished); err != nil {
 		return err
 	}
 	return wait.Until(ctx, inventory.Pause, func() (bool, error) {
@@ -220,21 +223,17 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 }
 
 // EndJob ends the attempts of a job that began no later than that of req, and returns the name of its cluster.
-func (j *Jobs) EndJob(ctx context.Context, req *api.Job) (cluster string, err error) {
-	c, err := j.end(ctx, func(holder store.Job) bool { return holder.API().Same(req) && holder.Attempt <= req.GetAttempt() }, false)
-	if err == nil && c.Name == "" {
-		err = fault.New(fault.NotFound, "%s has no cluster", req.Text())
+func (j *Jobs) EndJob(ctx context.Context, req *api.EndJobRequest) (cluster string, err error) {
+	job := req.GetJob()
+	c, err := j.find(ctx, func(holder store.Job) bool { return holder.API().Same(job) && holder.Attempt <= job.GetAttempt() })
+	switch {
+	case err != nil:
+	case c.Name == "":
+		err = fault.New(fault.NotFound, "%s has no cluster", job.Text())
+	case !req.GetDryRun():
+		err = j.release(ctx, c, false)
 	}
 	return c.Name, err
-}
-
-// end records that an attempt has ended. It returns its cluster, or the zero Cluster if no attempt matches.
-func (j *Jobs) end(ctx context.Context, matches func(store.Job) bool, void bool) (store.Cluster, error) {
-	c, err := j.find(ctx, matches)
-	if err != nil || c.Name == "" {
-		return c, err
-	}
-	return c, j.release(ctx, c, void)
 }
 
 // release records that the attempt in c has ended, unless another one has taken the cluster since.

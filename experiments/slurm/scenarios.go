@@ -102,6 +102,7 @@ func cancel(t *trial) {
 	j := t.submit(site.Alice, work{steps: 400}).working()
 	t.run(site.Head, j.user, "scancel", j.id)
 	j.ends("CANCELLED", -1)
+	t.require(savedLine.MatchString(j.output()), "the job has taken no last checkpoint")
 	t.await("the cluster to stop", func() bool { return t.show(j.cluster(j.id)).State == "stopped" })
 	t.refused("runs only inside a batch job", site.Head, site.Root, "fermata", "restart", j.cluster(j.id))
 	t.require(j.field("State") == "CANCELLED", "the job has come back")

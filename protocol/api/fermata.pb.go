@@ -730,7 +730,8 @@ func (*EndAttemptReply) Descriptor() ([]byte, []int) {
 
 type EndJobRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"` // attempts that began later than its attempt are not ended
+	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`                      // attempts that began later than its attempt are not ended
+	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only find the cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -770,6 +771,13 @@ func (x *EndJobRequest) GetJob() *Job {
 		return x.Job
 	}
 	return nil
+}
+
+func (x *EndJobRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type EndJobReply struct {
@@ -8216,9 +8224,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05nodes\x18\x05 \x01(\rR\x05nodes\"/\n" +
 	"\x11EndAttemptRequest\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\"\x11\n" +
-	"\x0fEndAttemptReply\"2\n" +
+	"\x0fEndAttemptReply\"K\n" +
 	"\rEndJobRequest\x12!\n" +
-	"\x03job\x18\x01 \x01(\v2\x0f.fermata.v1.JobR\x03job\"'\n" +
+	"\x03job\x18\x01 \x01(\v2\x0f.fermata.v1.JobR\x03job\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"'\n" +
 	"\vEndJobReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"3\n" +
 	"\x14CreateClusterRequest\x12\x1b\n" +

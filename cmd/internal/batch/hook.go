@@ -39,7 +39,7 @@ type hook struct {
 	here             node
 	strict, prefetch bool
 	timeout          time.Duration
-	follow           string // name of a cluster whose job has left its nodes
+	follow           bool // this is the process for followJob
 
 	job slurm.Job
 }
@@ -68,7 +68,7 @@ its node with the reason, and a PrologSlurmctld that fails requeues the job.`,
 	f.BoolVar(&h.strict, "strict", false, "let Slurm know when the hook fails")
 	f.BoolVar(&h.prefetch, "prefetch", false, "let the next nodes of a job read its checkpoint")
 	f.DurationVar(&h.timeout, "timeout", defaultHookTime, "`TIME` after which to give up")
-	f.StringVar(&h.follow, "follow", "", "")
+	f.BoolVar(&h.follow, "follow", false, "")
 	f.Lookup("follow").Hidden = true
 	return c
 }
@@ -85,7 +85,7 @@ func (h *hook) run(ctx context.Context) (err error) {
 	onNode := where == "prolog_slurmd" || where == "epilog_slurmd"
 	limit := h.timeout
 	switch {
-	case h.follow != "":
+	case h.follow:
 		work, limit = h.followJob, followTime
 	case work == nil:
 		return nil // such as the prolog of a task
@@ -186,39 +186,57 @@ func (h *hook) controllerProlog(ctx context.Context) error {
 	return h.askCoordinator(ctx)
 }
 
-// controllerEpilog reports the end of a job. To prefetch, another process goes on with followJob, because Slurm
-// does not requeue the job before this hook has ended.
+// controllerEpilog starts another process for followJob if the job has a cluster. Slurm calls this hook as soon as
+// it has signalled the job, which may still be taking its last checkpoint, and does not requeue the job before the
+// hook has ended.
 func (h *hook) controllerEpilog(ctx context.Context) error {
-	uid, err := strconv.ParseUint(h.Env.Getenv("SLURM_JOB_UID"), 10, 32)
-	if err != nil {
-		return fmt.Errorf("SLURM_JOB_UID: %w", err)
-	}
-	req := &api.EndJobRequest{Job: &api.Job{Uid: uint32(uid), Id: h.job.ID, Attempt: uint64(time.Now().UnixMilli())}}
-	var reply *api.EndJobReply
-	err = h.asOperator(ctx, func(conn *remote.Conn) (err error) {
-		reply, err = conn.EndJob(ctx, req)
-		return err
-	})
-	if fault.ClassOf(err) == fault.NotFound || err == nil && !h.prefetch {
+	_, err := h.endJob(ctx, time.Now(), true)
+	if fault.ClassOf(err) == fault.NotFound {
 		return nil
 	}
 	self, selfErr := os.Executable()
 	if err := cmp.Or(err, selfErr); err != nil {
 		return err
 	}
-	cmd := exec.Command(self, append(h.Env.Args, "--follow", reply.GetCluster())...)
+	cmd := exec.Command(self, append(h.Env.Args, "--follow")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Slurm kills the process group of a hook
 	return cmd.Start()
 }
 
-// followJob makes the next nodes of a job read its checkpoint while the job waits for them.
+// endJob ends the attempts of the job that have begun by a time, and returns the name of its cluster.
+func (h *hook) endJob(ctx context.Context, begunBy time.Time, dryRun bool) (cluster string, err error) {
+	uid, err := strconv.ParseUint(h.Env.Getenv("SLURM_JOB_UID"), 10, 32)
+	if err != nil {
+		return "", fmt.Errorf("SLURM_JOB_UID: %w", err)
+	}
+	job := &api.Job{Uid: uint32(uid), Id: h.job.ID, Attempt: uint64(begunBy.UnixMilli())}
+	err = h.asOperator(ctx, func(conn *remote.Conn) error {
+		reply, err := conn.EndJob(ctx, &api.EndJobRequest{Job: job, DryRun: dryRun})
+		cluster = reply.GetCluster()
+		return err
+	})
+	return cluster, err
+}
+
+// followJob ends the attempt when the job has left its nodes. With --prefetch, its next nodes then read its checkpoint.
 func (h *hook) followJob(ctx context.Context) error {
+	signalled := time.Now()
+	if err := h.job.AwaitLeft(ctx); err != nil {
+		return err
+	}
+	cluster, err := h.endJob(ctx, signalled, false)
+	if fault.ClassOf(err) == fault.NotFound { // it has finished, or its next attempt runs
+		return nil
+	}
+	if err != nil || !h.prefetch {
+		return err
+	}
 	nodes, err := h.job.AwaitPlan(ctx)
 	if len(nodes) == 0 {
 		return err
 	}
 	return h.asOperator(ctx, func(conn *remote.Conn) error {
-		_, err := resultOf(conn.Restart(ctx, &api.RestartRequest{Cluster: h.follow, Nodes: nodes, DryRun: true, ReadData: true}))
+		_, err := resultOf(conn.Restart(ctx, &api.RestartRequest{Cluster: cluster, Nodes: nodes, DryRun: true, ReadData: true}))
 		return err
 	})
 }

@@ -144,6 +144,14 @@ func (j Job) Requeue(ctx context.Context) error {
 	return err
 }
 
+// AwaitLeft waits until a job that is ending has left its nodes.
+func (j Job) AwaitLeft(ctx context.Context) error {
+	return wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() (bool, error) {
+		state, err := j.field(ctx, "%T")
+		return state != "COMPLETING", err
+	})
+}
+
 // AwaitPlan waits until the backfill scheduler has chosen nodes for a job that was requeued, and returns them. It
 // returns none if the job does not wait for nodes.
 func (j Job) AwaitPlan(ctx context.Context) (nodes []string, err error) {
@@ -151,7 +159,7 @@ func (j Job) AwaitPlan(ctx context.Context) (nodes []string, err error) {
 		line, err := j.field(ctx, "%T %Y")
 		state, planned, _ := strings.Cut(line, " ")
 		if err != nil || state != "PENDING" || cmp.Or(planned, "(null)") == "(null)" {
-			return state != "PENDING" && state != "COMPLETING", err
+			return state != "PENDING", err
 		}
 		names, err := run(ctx, "scontrol", "show", "hostnames", planned)
 		nodes = strings.Fields(names)
