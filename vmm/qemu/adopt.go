@@ -61,7 +61,7 @@ func adopt(ctx context.Context, name, socket, dir string) (_ *Machine, err error
 	if err != nil {
 		return nil, errors.Join(err, client.Close())
 	}
-	mon := monitor.New(proc, socket, "")
+	mon := monitor.Adopted(proc, socket)
 	mon.Use(client)
 	defer func() {
 		if err != nil {

@@ -210,6 +210,16 @@ func TestAdopt_LeavesTheMachineToItsOwner(t *testing.T) {
 	}
 }
 
+func TestAttach_RefusesTheSocketOfAnotherQEMU(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
+	f, other := startForeign(t, "tcg", "-machine", machineType), startForeign(t, "tcg", "-machine", machineType)
+	m := adopt(t, f, "guest")
+	must(t, errors.Join(m.Detach(), adopt(t, other, "other").Detach(), os.Rename(other.socket, f.socket)))
+	if _, err := qemu.Attach(t.Context(), m.State()); !errors.Is(err, vmm.ErrForeign) {
+		t.Errorf("attach: %v, want ErrForeign", err)
+	}
+}
+
 func TestAdopt_RefusesWhatItCannotCapture(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU)
 	disk := filepath.Join(t.TempDir(), "disk")

@@ -87,7 +87,11 @@ func Attach(ctx context.Context, s State) (*Machine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("attach to guest %s: %w", s.Config.Name, err)
 	}
-	m := newMachine(s, proc, monitor.New(proc, s.QMPPath, s.LogPath))
+	mon := monitor.New(proc, s.QMPPath, s.LogPath)
+	if s.Foreign != nil {
+		mon = monitor.Adopted(proc, s.QMPPath)
+	}
+	m := newMachine(s, proc, mon)
 	status, err := m.Status(ctx)
 	if err == nil && status == vmm.StatusDead {
 		err = m.monitor.Gone()

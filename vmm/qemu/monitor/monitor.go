@@ -33,6 +33,7 @@ type Monitor struct {
 	proc   *process.Process // immutable
 	socket string           // immutable
 	log    string           // immutable; path of the file with QEMU's own messages, empty if unknown
+	alien  bool             // immutable; somebody else may have given the socket's path to another QEMU
 
 	dialling *semaphore.Weighted // weight 1; held to replace client
 
@@ -49,6 +50,13 @@ type Monitor struct {
 // the path of the file with QEMU's own messages, or empty. The caller keeps proc.
 func New(proc *process.Process, socket, log string) *Monitor {
 	return &Monitor{proc: proc, socket: socket, log: log, dialling: semaphore.NewWeighted(1)}
+}
+
+// Adopted is New for a QEMU that somebody else has started. The Monitor refuses a socket of another process.
+func Adopted(proc *process.Process, socket string) *Monitor {
+	m := New(proc, socket, "")
+	m.alien = true
+	return m
 }
 
 // Use takes ownership of a connection that the caller has made. Call it before any other
@@ -73,6 +81,9 @@ func (m *Monitor) Client(ctx context.Context) (*qmp.Client, error) {
 	client, err := qmp.Dial(ctx, m.socket)
 	if err != nil {
 		return nil, m.Explain(ctx, err)
+	}
+	if peer, err := client.Peer(); m.alien && (err != nil || int(peer.Pid) != m.proc.PID()) {
+		return nil, errors.Join(fmt.Errorf("%w: the socket %s no longer belongs to process %d", vmm.ErrForeign, m.socket, m.proc.PID()), err, client.Close())
 	}
 	m.mu.Lock()
 	detached := m.detached
