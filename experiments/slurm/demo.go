@@ -10,8 +10,8 @@ import (
 	site "fermata/experiments/slurmsite"
 )
 
-// demoMPI takes two guests about a minute under TCG, which is more than two attempts allow.
-var demoMPI = guests.MPI{Side: 1024, Iterations: 800, Every: 10}
+// demoMPI takes two guests more than a minute under TCG, which is more than two attempts allow.
+var demoMPI = guests.MPI{Side: 1024, Iterations: 1200, Every: 10}
 
 // demo leads an MPI job through two time limits and the loss of a node. It copies the job's own messages to out.
 func demo(t *trial, guestDir string, out io.Writer) {
@@ -28,7 +28,7 @@ func demo(t *trial, guestDir string, out io.Writer) {
 		j.await(text, func(output string) bool {
 			output = output[:strings.LastIndex(output, "\n")+1]
 			for line := range strings.Lines(output[shown:]) {
-				if strings.HasPrefix(line, "fermata: ") || strings.Contains(line, "MPI-") && (!strings.Contains(line, "MPI-ITER") || strings.Contains(line, "00 ")) {
+				if strings.HasPrefix(line, "fermata: ") || strings.Contains(line, "MPI-") && (!strings.Contains(line, "MPI-ITER") || strings.Contains(line, "00 residual")) {
 					io.WriteString(out, line)
 				}
 			}

@@ -36,12 +36,12 @@ type options struct {
 }
 
 // quickScenarios are those of -quick.
-const quickScenarios = "requeue,suspend,cancel,failure,key,two users,pbs,lsf,doctor,preemption,node reboots,strict"
+const quickScenarios = "requeue,cancel,failure,key,two users,pbs,lsf,doctor,preemption,strict"
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
-	quick := fs.Bool("quick", false, "try only the scenarios that need not wait for Slurm's timers")
+	quick := fs.Bool("quick", false, "try only a sample of the scenarios")
 	names := fs.String("scenarios", "", "comma-separated `list` of scenarios (default all)")
 	measure := fs.Int("measure", 0, "measure instead, with `n` runs of each arm")
 	fs.BoolVar(&o.demo, "demo", false, "show an MPI job instead")

@@ -271,7 +271,7 @@ func nodeCutOff(t *trial) {
 
 // nodeReboots: a node is back before Slurm has missed it.
 func nodeReboots(t *trial) {
-	j := t.submit(site.Alice, usual).working()
+	j := t.submit(site.Alice, work{steps: 120}).working()
 	node := j.nodes()[1]
 	j.resumes(j.checkpoint(), func() { t.must(errors.Join(t.KillNode(t.ctx, node), t.Reboot(t.ctx, node))) })
 	j.succeeds()

@@ -218,6 +218,7 @@ func (a *attempt) bringUp(ctx context.Context) error {
 // follow waits until the guests have finished, or the job has to leave.
 func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 	a.askEnd(ctx)
+	limit := a.end // preemption may bring the end forward
 	again := time.NewTicker(askEndEvery)
 	defer again.Stop()
 	for warned := false; ; {
@@ -242,7 +243,7 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			if a.askEnd(ctx); a.end.IsZero() || time.Now().Before(a.due()) {
 				continue
 			}
-			if !a.due().After(a.begun) && !a.Stay {
+			if !a.due().After(a.begun) && a.end.Equal(limit) && !a.Stay {
 				return Result{}, fault.New(fault.Invalid, "the time limit leaves the guests no time: a checkpoint may take %s, and the margin is %s",
 					a.cost.Round(time.Second), a.Margin)
 			}

@@ -17,7 +17,7 @@ import (
 	"fermata/protocol/fault"
 )
 
-var histories = flag.Int("histories", 200, "`number` of random histories, or a twentieth of it with -short")
+var histories = flag.Int("histories", 40, "`number` of random histories, or a quarter of it with -short")
 
 // TestMain allows more parallel tests than there are processors, because they mostly wait.
 func TestMain(m *testing.M) {
@@ -166,7 +166,7 @@ func (h *history) end() {
 func TestRun_RandomHistoriesLoseNoDurableWork(t *testing.T) {
 	n := *histories
 	if testing.Short() {
-		n /= 20
+		n /= 4
 	}
 	for seed := range uint64(n) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"slices"
@@ -63,7 +64,10 @@ Guests join the control groups of this process. "fermata job run" starts it.`,
 			if untilEOF {
 				input = o.Env.Stdin
 			}
-			awaitDismissal(signals, input, o.Env.Stdout)
+			awaitDismissal(signals, input, o.Env.Stdout, func() bool {
+				_, err := admission.Dir(args[0]).Find(job.ID)
+				return !errors.Is(err, fs.ErrNotExist)
+			})
 			return lock.AwaitIdle(c.Context()) // if it ended now, the batch system would kill the guests
 		},
 	}
@@ -71,8 +75,8 @@ Guests join the control groups of this process. "fermata job run" starts it.`,
 	return c
 }
 
-// awaitDismissal reports warnings until one ends the job, or input ends. input may be nil.
-func awaitDismissal(signals <-chan os.Signal, input io.Reader, out io.Writer) {
+// awaitDismissal reports warnings until one ends the job, input ends, or the job is no longer admitted. input may be nil.
+func awaitDismissal(signals <-chan os.Signal, input io.Reader, out io.Writer, admitted func() bool) {
 	closed := make(chan struct{})
 	if input != nil {
 		go func() { // it ends with the process
@@ -84,6 +88,10 @@ func awaitDismissal(signals <-chan os.Signal, input io.Reader, out io.Writer) {
 		select {
 		case <-closed:
 			return
+		case <-time.After(time.Second):
+			if !admitted() {
+				return
+			}
 		case s := <-signals:
 			if s == syscall.SIGUSR1 {
 				fmt.Fprintln(out, saysWalltime)

@@ -85,10 +85,14 @@ func (j Job) field(ctx context.Context, format string) (string, error) {
 	return first, err
 }
 
-// End returns when the job's time is over, or the zero time if it has no limit. The environment of Slurm 23.02 and
-// later says so, too, but is out of date after a suspension or a change of the limit.
+// End returns when the job's time is over, or the zero time if it has no limit or is being terminated. The environment
+// of Slurm 23.02 and later says so, too, but is out of date after a suspension or a change of the limit.
 func (j Job) End(ctx context.Context) (time.Time, error) {
-	end, err := j.field(ctx, "%e")
+	line, err := j.field(ctx, "%T %e")
+	state, end, _ := strings.Cut(line, " ")
+	if err == nil && state != "RUNNING" {
+		return time.Time{}, nil
+	}
 	if err != nil {
 		if end = j.getenv("SLURM_JOB_END_TIME"); end == "" {
 			return time.Time{}, err
