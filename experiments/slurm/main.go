@@ -58,10 +58,12 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		if *names != "" {
 			wanted := strings.Split(*names, ",")
-			o.scenarios = slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !slices.Contains(wanted, s.name) })
-			if len(o.scenarios) != len(wanted) {
-				return fmt.Errorf("-scenarios %s: want names from experiments/slurm/scenarios.go, each once", *names)
+			for _, name := range wanted {
+				if !slices.ContainsFunc(o.scenarios, func(s scenario) bool { return s.kind() == name }) {
+					return fmt.Errorf("-scenarios: there is no scenario %q; see scenarios.go and measure.go", name)
+				}
 			}
+			o.scenarios = slices.DeleteFunc(slices.Clone(o.scenarios), func(s scenario) bool { return !slices.Contains(wanted, s.kind()) })
 		}
 		if o.atOnce < 1 {
 			return errors.New("-at-once must be positive")

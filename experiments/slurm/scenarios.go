@@ -23,6 +23,12 @@ type scenario struct {
 	run   func(*trial)
 }
 
+// kind returns the name without the arm of a measurement.
+func (s scenario) kind() string {
+	kind, _, _ := strings.Cut(s.name, ",")
+	return kind
+}
+
 var scenarios = []scenario{
 	{"walltime", false, walltime},
 	{"warning signal", false, warningSignal},

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime/pprof"
 	"strings"
 	"sync"
 	"testing"
@@ -114,6 +115,7 @@ func (s *site) background(f func(context.Context) error) (stop func()) {
 	go func() { done <- f(ctx) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
+		defer time.AfterFunc(patience/4, func() { _ = pprof.Lookup("goroutine").WriteTo(s.t.Output(), 1) }).Stop() // shows what hangs
 		if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
 			s.t.Error(err)
 		}
