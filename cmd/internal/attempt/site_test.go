@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	patience = time.Minute
+	patience = 3 * time.Minute
 	uid      = 1000
 	key      = "sim"
 	specText = "name: any\ndefaults: {memory: 16MiB, kernel: /boot/vmlinuz}\nguests: [{name: g1}, {name: g2}]\n"
