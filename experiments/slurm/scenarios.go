@@ -275,12 +275,15 @@ func nodeCutOff(t *trial) {
 	j.succeeds()
 }
 
-// nodeReboots: a node is back before Slurm has missed it.
+// nodeReboots: a node is back before Slurm has missed it. If Slurm does not requeue the job, the cluster recovers on
+// the job's other node.
 func nodeReboots(t *trial) {
 	j := t.submit(site.Alice, work{steps: 120}).working()
 	node := j.nodes()[1]
-	j.resumes(j.checkpoint(), func() { t.must(errors.Join(t.KillNode(t.ctx, node), t.Reboot(t.ctx, node))) })
+	j.checkpoint()
+	t.must(errors.Join(t.KillNode(t.ctx, node), t.Reboot(t.ctx, node)))
 	j.succeeds()
+	t.require(strings.Count(j.output(), "g1: step 1\n") == 1, "the job has begun afresh")
 }
 
 // killAgent kills the agent of a node. It is replaced when heal is called.
