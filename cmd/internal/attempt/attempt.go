@@ -18,6 +18,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -135,15 +136,16 @@ func (a *attempt) call(ctx context.Context, do func(Conn) error) error {
 func (a *attempt) stream(ctx context.Context, open func(Conn) (grpc.ServerStreamingClient[api.Event], error)) (result *api.Event, err error) {
 	err = a.call(ctx, func(conn Conn) error {
 		events, err := open(conn)
-		for said := time.Now(); err == nil && result.GetResult() == nil; {
-			if result, err = events.Recv(); result.GetTotalBytes() > 0 && time.Since(said) > 5*time.Second {
+		if err != nil {
+			return err
+		}
+		said := time.Now()
+		result, err = remote.Result(events, func(e *api.Event) {
+			if e.GetTotalBytes() > 0 && time.Since(said) > 5*time.Second {
 				said = time.Now()
-				a.Notice("%s on node %s: %d of %d MiB", result.Step, result.Node, result.DoneBytes>>20, result.TotalBytes>>20)
+				a.Notice("%s on node %s: %d of %d MiB", e.Step, e.Node, e.DoneBytes>>20, e.TotalBytes>>20)
 			}
-		}
-		if errors.Is(err, io.EOF) {
-			return fault.New(fault.Unknown, "the coordinator ended the call without a result")
-		}
+		})
 		return err
 	})
 	return result, err

@@ -300,8 +300,8 @@ func (j *job) call(calls func(context.Context, api.OperatorClient) error) error 
 func (j *job) checkpoint() error {
 	return j.call(func(ctx context.Context, c api.OperatorClient) error {
 		events, err := c.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster})
-		for event := (*api.Event)(nil); err == nil && event.GetCheckpoint() == nil; {
-			event, err = events.Recv()
+		if err == nil {
+			_, err = remote.Result(events, func(*api.Event) {})
 		}
 		return err
 	})

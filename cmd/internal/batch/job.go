@@ -3,9 +3,7 @@ package batch
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os/exec"
 	"strings"
 	"time"
@@ -117,14 +115,11 @@ func checkpointOwn(ctx context.Context, o *verb.Operator, conn *remote.Conn) err
 }
 
 // resultOf returns the last event of a call.
-func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (last *api.Event, _ error) {
-	for err == nil && last.GetResult() == nil {
-		last, err = events.Recv()
+func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (*api.Event, error) {
+	if err != nil {
+		return nil, err
 	}
-	if errors.Is(err, io.EOF) {
-		err = fault.New(fault.Unknown, "the coordinator ended the call without a result")
-	}
-	return last, err
+	return remote.Result(events, func(*api.Event) {})
 }
 
 func newRunCommand(o *verb.Operator) *cobra.Command {

@@ -73,22 +73,14 @@ func (o *operator) follow(ctx context.Context, open func(context.Context) (grpc.
 	}
 	defer display.Close()
 	defer o.Env.RedirectNotices(display)()
-	for {
-		event, err := stream.Recv()
-		switch {
-		case errors.Is(err, io.EOF):
-			return nil, fault.New(fault.Unknown, "the coordinator ended the call without a result")
-		case err != nil:
-			return nil, err
-		case event.GetResult() != nil:
-			err := drain(stream)
-			if err == nil {
-				display.Done()
-			}
-			return event, err
-		}
-		display.Event(event)
+	event, err := remote.Result(stream, display.Event)
+	if err != nil {
+		return nil, err
 	}
+	if err = drain(stream); err == nil {
+		display.Done()
+	}
+	return event, err
 }
 
 // drain reads the end of a stream after its result. An error there means that the result is
