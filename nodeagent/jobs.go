@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
@@ -21,7 +19,7 @@ func (a *Agent) watchJobs(ctx context.Context) {
 	var known []*api.Job
 	var said string
 	_ = wait.Until(ctx, jobPoll, func() (bool, error) {
-		if now := a.cfg.Jobs.Attempts(); !slices.EqualFunc(now, known, func(x, y *api.Job) bool { return proto.Equal(x, y) }) {
+		if now := a.cfg.Jobs.Attempts(); !slices.EqualFunc(now, known, (*api.Job).Is) {
 			known = now
 			a.tell()
 		}

@@ -35,9 +35,7 @@ func (j Job) API() *api.Job {
 func (j Job) Runs() bool { return j.ID != "" && j.Ended.IsZero() }
 
 // Is reports whether j is this attempt.
-func (j Job) Is(attempt *api.Job) bool {
-	return j.API().Same(attempt) && j.Attempt == attempt.GetAttempt()
-}
+func (j Job) Is(attempt *api.Job) bool { return j.API().Is(attempt) }
 
 // JobCluster returns the name of the cluster that a user's jobs know by a key.
 func JobCluster(uid uint32, key string) string { return fmt.Sprintf("job-%d-%s", uid, key) }

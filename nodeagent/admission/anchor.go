@@ -108,7 +108,7 @@ func (d Dir) Anchored(want *api.Job) (j Job, pid int, err error) {
 		return j, 0, err
 	}
 	is, pid, err := j.Attempt()
-	if err == nil && (!is.Same(want) || is.GetAttempt() != want.GetAttempt()) {
+	if err == nil && !is.Is(want) {
 		err = fault.New(fault.Unavailable, "%s no longer runs on this node", want.Text())
 	}
 	return j, pid, err

@@ -27,6 +27,9 @@ func (j *Job) Same(other *Job) bool {
 	return j.GetUid() == other.GetUid() && j.GetId() == other.GetId()
 }
 
+// Is reports whether both are the same attempt.
+func (j *Job) Is(other *Job) bool { return j.Same(other) && j.GetAttempt() == other.GetAttempt() }
+
 // Attempt returns the attempt of a job that the node reports, or 0.
 func (n *NodeInfo) Attempt(job *Job) uint64 {
 	for _, j := range n.GetJobs() {

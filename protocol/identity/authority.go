@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -164,22 +165,30 @@ func issue(caDir string, req Request, prefix string, now time.Time) (Files, erro
 	if now.After(ca.NotAfter) {
 		return Files{}, fmt.Errorf("issue certificate for %s: %s", who, warning("authority "+files.CA, ca, now, renewAuthority))
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return Files{}, fmt.Errorf("create key for %s: %w", who, err)
-	}
-	template, err := leaf(req, now, ca.NotAfter)
+	der, key, err := sign(req, now, ca, caKey)
 	if err != nil {
 		return Files{}, err
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, ca, key.Public(), caKey)
-	if err != nil {
-		return Files{}, fmt.Errorf("sign certificate for %s: %w", who, err)
 	}
 	if err := writePair(files.Cert, der, files.Key, key); err != nil {
 		return Files{}, err
 	}
 	return files, nil
+}
+
+// sign creates a key, and a certificate for it that does not outlive its issuer.
+func sign(req Request, now time.Time, issuer *x509.Certificate, issuerKey crypto.PrivateKey) (der []byte, key *ecdsa.PrivateKey, err error) {
+	who := Peer{Role: req.Role, Name: req.Name}
+	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+		return nil, nil, fmt.Errorf("create key for %s: %w", who, err)
+	}
+	template, err := leaf(req, now, issuer.NotAfter)
+	if err != nil {
+		return nil, nil, err
+	}
+	if der, err = x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), issuerKey); err != nil {
+		return nil, nil, fmt.Errorf("sign certificate for %s: %w", who, err)
+	}
+	return der, key, nil
 }
 
 // leaf returns the template of a certificate that expires at limit or earlier.

@@ -1,9 +1,6 @@
 package identity
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -36,17 +33,9 @@ func (i *Identity) Delegate(uid uint32, job string) ([]byte, error) {
 		return nil, fmt.Errorf("%s cannot issue the certificate of a job; only an agent can", i.peer)
 	}
 	own := i.current().cert
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("create key for %s: %w", who, err)
-	}
-	template, err := leaf(Request{Role: RoleJob, Name: who.Name, Validity: JobValidity}, i.now(), own.Leaf.NotAfter)
+	certDER, key, err := sign(Request{Role: RoleJob, Name: who.Name, Validity: JobValidity}, i.now(), own.Leaf, own.PrivateKey)
 	if err != nil {
 		return nil, err
-	}
-	certDER, err := x509.CreateCertificate(rand.Reader, template, own.Leaf, key.Public(), own.PrivateKey)
-	if err != nil {
-		return nil, fmt.Errorf("sign certificate for %s: %w", who, err)
 	}
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
