@@ -89,10 +89,10 @@ func (l *Lab) EtcdMembers(ctx context.Context) (pids []int, err error) {
 	return pids, nil
 }
 
-// LoseEtcd kills members of etcd. Until heal is called, the lab replaces no daemon.
-func (l *Lab) LoseEtcd(members []int) (heal func() error, err error) {
+// Lose kills daemons of the lab. Until heal is called, the lab replaces no daemon.
+func (l *Lab) Lose(pids ...int) (heal func() error, err error) {
 	err = syscall.Kill(l.PID(), syscall.SIGSTOP)
-	for _, pid := range members {
+	for _, pid := range pids {
 		err = errors.Join(err, syscall.Kill(pid, syscall.SIGKILL))
 	}
 	return func() error { return syscall.Kill(l.PID(), syscall.SIGCONT) }, err

@@ -52,8 +52,8 @@ var faults = []trouble{
 	{name: "leader cut from etcd", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) {
 		return labrun.Partition(b.hosts.leader(), b.lab.Hub())
 	}},
-	{name: "etcd member lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.LoseEtcd(b.hosts.etcd[:1]) }},
-	{name: "etcd quorum lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.LoseEtcd(b.hosts.etcd[:2]) }},
+	{name: "etcd member lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.Lose(b.hosts.etcd[0]) }},
+	{name: "etcd quorum lost", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.lab.Lose(b.hosts.etcd[:2]...) }},
 	{name: "repository hangs", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Hang(), nil }},
 	{name: "repository read-only", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Refuse(syscall.EROFS), nil }},
 	{name: "repository full", most: outage, begin: func(_ context.Context, b *rig) (func() error, error) { return b.disk.Refuse(syscall.ENOSPC), nil }},

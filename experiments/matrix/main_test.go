@@ -10,9 +10,6 @@ import (
 
 // TestRun_Quick tries a part of the sample. No cell may have a finding.
 func TestRun_Quick(t *testing.T) {
-	if testing.Short() {
-		t.Skip("boots guests")
-	}
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.FUSE, mustrun.Etcd, mustrun.GuestImage)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t), "--labs", "1",
 		"--faults", "kill QEMU,kill agent,leader cut from etcd,etcd member lost,repository read-only")

@@ -289,8 +289,10 @@ func nodeReboots(t *trial) {
 // killAgent kills the agent of a node. It is replaced when heal is called.
 func killAgent(t *trial, node string) (heal func()) {
 	pid, err := t.Lab.AgentPID(node)
-	t.must(errors.Join(err, syscall.Kill(t.Lab.PID(), syscall.SIGSTOP), labrun.Kill(pid)))
-	return func() { t.must(syscall.Kill(t.Lab.PID(), syscall.SIGCONT)) }
+	t.must(err)
+	replace, err := t.Lab.Lose(pid)
+	t.must(err)
+	return func() { t.must(replace()) }
 }
 
 // agentDead: the epilog alone frees the node.
@@ -326,15 +328,15 @@ func strict(t *trial) {
 func killCoordinators(t *trial) (heal func() error) {
 	all, err := t.Lab.Coordinators(t.ctx)
 	t.must(err)
-	heal, err = t.Lab.LoseEtcd(nil)
-	t.must(errors.Join(err, labrun.Kill(all[0].PID, all[1].PID)))
+	heal, err = t.Lab.Lose(all[0].PID, all[1].PID)
+	t.must(err)
 	return heal
 }
 
 func loseQuorum(t *trial) (heal func() error) {
 	members, err := t.Lab.EtcdMembers(t.ctx)
 	t.must(err)
-	heal, err = t.Lab.LoseEtcd(members[:2])
+	heal, err = t.Lab.Lose(members[:2]...)
 	t.must(err)
 	return heal
 }

@@ -14,9 +14,6 @@ import (
 )
 
 func TestRun_Quick(t *testing.T) {
-	if testing.Short() {
-		t.Skip("boots guests")
-	}
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.NetNS, mustrun.GuestImage)
 	log := filepath.Join(t.TempDir(), "log")
 	v := resulttest.Quick[verdict](t, run, "--guest-dir", mustrun.GuestDir(t), "--log", log).Rows[0]
