@@ -133,9 +133,6 @@ func (o *diskOwner) move(p partition) int {
 
 // TestFence_NeverTwoWritersOfADisk cuts off the node of an adopted guest that keeps writing to a shared disk.
 func TestFence_NeverTwoWritersOfADisk(t *testing.T) {
-	if *partitions == 0 {
-		t.Skip("runs only with -partitions: it has failed once while it waited for the successor's socket, and the cause is unknown")
-	}
 	mustrun.Need(t, mustrun.FUSE, mustrun.UFFD)
 	r := newRig(t, 2, "--lease", fenceLease.String())
 	r.start()

@@ -16,7 +16,8 @@ const acceptsConnections = 1 << 16
 // can connect only after listen(2). Listens does not connect, because QEMU's monitor
 // serves one client at a time.
 func Listens(path string) (bool, error) {
-	f, err := os.Open("/proc/net/unix") // Num RefCount Protocol Flags Type St Inode Path: unix(7)
+	// /proc/net describes the main thread. Go never ends that one, even if a test has left it in another namespace.
+	f, err := os.Open("/proc/thread-self/net/unix") // Num RefCount Protocol Flags Type St Inode Path: unix(7)
 	if err != nil {
 		return false, err
 	}
@@ -29,7 +30,7 @@ func Listens(path string) (bool, error) {
 		}
 		flags, err := strconv.ParseUint(fields[3], 16, 64)
 		if err != nil {
-			return false, fmt.Errorf("read /proc/net/unix: %w", err)
+			return false, fmt.Errorf("read %s: %w", f.Name(), err)
 		}
 		if flags&acceptsConnections != 0 {
 			return true, nil
