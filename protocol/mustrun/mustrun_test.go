@@ -131,7 +131,8 @@ func TestOffered_LeavesOutOnlyWhatTheKernelLacks(t *testing.T) {
 	}
 }
 
-// TestNeed_QEMUEndsWithItsTest kills a test process while its QEMU, here a script, is running.
+// TestNeed_QEMUEndsWithItsTest kills a test process while its QEMU, here a script, is running. The script
+// hides its environment for a moment, as execve(2) does.
 func TestNeed_QEMUEndsWithItsTest(t *testing.T) {
 	const childEnv = "FERMATA_TEST_KILLED"
 	if os.Getenv(childEnv) != "" {
@@ -142,7 +143,9 @@ func TestNeed_QEMUEndsWithItsTest(t *testing.T) {
 		t.Fatal(qemu.Run()) // until this process is killed
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "qemu-system-x86_64"), []byte("#!/bin/sh\necho runs\nexec sleep 60\n"), 0o755); err != nil {
+	const script = `#!/bin/sh
+exec env -u ` + ownerEnv + ` sh -c "echo runs; sleep 0.05; ` + ownerEnv + `=$` + ownerEnv + ` exec sleep 60"`
+	if err := os.WriteFile(filepath.Join(dir, "qemu-system-x86_64"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))

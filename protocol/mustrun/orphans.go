@@ -16,12 +16,16 @@ import (
 const ownerEnv = "FERMATA_TEST_OWNER"
 
 // killOrphans is the script of a watcher. Its standard input is a pipe that ends with the test
-// process. Then it kills all processes with the entry $1 in their environment. It looks again
-// afterwards, because one of them may have been starting another.
+// process. Then it kills all processes with the entry $1 in their environment. It ends only when it has found none
+// several times in a row, because the environment of a process reads as empty during execve(2).
 const killOrphans = `
 read -r _
-while orphans=$(grep -lzxF "$1" /proc/[0-9]*/environ | cut -d / -f 3 | grep .); do
-	kill -KILL $orphans
+quiet=0
+while [ $((quiet += 1)) -le 10 ]; do
+	if orphans=$(grep -lzxF "$1" /proc/[0-9]*/environ | cut -d / -f 3 | grep .); then
+		kill -KILL $orphans
+		quiet=0
+	fi
 	sleep 0.1
 done
 `
