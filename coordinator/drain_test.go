@@ -1,9 +1,11 @@
 package coordinator_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 
+	"fermata/coordinator/coordinatortest"
 	"fermata/coordinator/history"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -58,6 +60,25 @@ func TestDrain_MovesWhatItCan(t *testing.T) {
 	l.cut["n1"]()
 	c.awaitEvents(history.NodeLost, 1)
 	wantFault(t, forget(), fault.Busy, "cluster db has guests")
+}
+
+// TestDrain_DuringAStart drains a node after a start has chosen it, and before the start is on record.
+func TestDrain_DuringAStart(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	c.create("web", "a", "b")
+	l.agents["n1"].Inject(coordinatortest.Check, func(ctx context.Context, work func() error) error {
+		l.agents["n1"].Heal()
+		if _, err := follow(c.DrainNode(ctx, &api.DrainNodeRequest{Name: "n1"})); err != nil {
+			t.Error(err)
+		}
+		return work()
+	})
+	_, err := c.startCluster("web")
+	wantFault(t, err, fault.Unavailable, "node n1 has just been cordoned")
+	if _, err := c.startCluster("web"); err != nil || len(l.agents["n2"].Running("web")) != 2 {
+		t.Errorf("the next start: %v, guests %v; want both on n2", err, l.guests("web"))
+	}
 }
 
 func TestForget_RemovesALostNode(t *testing.T) {

@@ -180,6 +180,9 @@ func (r *raising) raise(ctx context.Context, tg target) (brought, error) {
 	if err := r.record(ctx, tg); err != nil {
 		return brought{}, err
 	}
+	if err := r.refuseCordoned(ctx, tg); err != nil {
+		return brought{}, err
+	}
 	if err := r.hold(ctx, tg); err != nil {
 		return brought{}, err
 	}
@@ -253,6 +256,22 @@ func (r *raising) record(ctx context.Context, tg target) error {
 	return r.Term.Surely(ctx, func(ctx context.Context) error {
 		return r.Store.UpdateCluster(ctx, r.Term.Fence(), r.cluster, change)
 	})
+}
+
+// refuseCordoned refuses nodes that have been cordoned since the guests were placed. It follows the record, and a drain
+// reads the records after it has cordoned its node. So at least one of the two sees the other.
+func (r *raising) refuseCordoned(ctx context.Context, tg target) error {
+	var nodes []*api.NodeInfo
+	err := r.Term.Surely(ctx, func(ctx context.Context) (err error) {
+		nodes, err = r.Store.Nodes(ctx)
+		return err
+	})
+	for _, n := range nodes {
+		if n.GetCordon() != "" && slices.ContainsFunc(tg.Parts, func(p deploy.Part) bool { return p.Node.Name == n.GetName() }) {
+			return fault.New(fault.Unavailable, "node %s has just been cordoned (%s)", n.GetName(), n.GetCordon())
+		}
+	}
+	return err
 }
 
 // replace changes the record of the cluster to that of the latest attempt. From then on, the nodes no longer
