@@ -140,13 +140,14 @@ func (g Guard) Own(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	c, err := g.find(ctx, func(j store.Job) bool { return heldBy(caller)(j) == nil })
+	c, err := g.find(ctx, caller.GetUid(), func(j store.Job) bool { return heldBy(caller)(j) == nil })
 	return c.Name, err
 }
 
-// find returns a cluster whose job matches, or the zero Cluster.
-func (g Guard) find(ctx context.Context, matches func(store.Job) bool) (store.Cluster, error) {
-	all, err := g.Store.Clusters(ctx)
+// find returns a cluster of a user whose job matches, or the zero Cluster. It reads only that user's clusters, because
+// a hook calls it for every job of the site.
+func (g Guard) find(ctx context.Context, uid uint32, matches func(store.Job) bool) (store.Cluster, error) {
+	all, err := g.Store.ClustersWithPrefix(ctx, store.JobCluster(uid, ""))
 	for _, c := range all {
 		if c.Job.ID != "" && matches(c.Job) {
 			return c, nil

@@ -102,7 +102,7 @@ func hosts(nodes []*inventory.Node, attempt *api.Job) (n int) {
 
 // take makes caller the attempt that has the cluster of s, and returns the cluster's record.
 func (j *Jobs) take(ctx context.Context, s *spec.Spec, caller *api.Job, seen inventory.Nodes, fresh bool) (store.Cluster, error) {
-	had, err := j.find(ctx, func(holder store.Job) bool { return holder.Is(caller) })
+	had, err := j.find(ctx, caller.GetUid(), func(holder store.Job) bool { return holder.Is(caller) })
 	switch {
 	case err != nil:
 		return had, err
@@ -206,7 +206,7 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 	if err != nil {
 		return err
 	}
-	c, err := j.find(ctx, func(holder store.Job) bool { return holder.Is(caller) })
+	c, err := j.find(ctx, caller.GetUid(), func(holder store.Job) bool { return holder.Is(caller) })
 	if err != nil || c.Name == "" {
 		return err
 	}
@@ -225,7 +225,7 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 // EndJob ends the attempts of a job that began no later than that of req, and returns the name of its cluster.
 func (j *Jobs) EndJob(ctx context.Context, req *api.EndJobRequest) (cluster string, err error) {
 	job := req.GetJob()
-	c, err := j.find(ctx, func(holder store.Job) bool { return holder.API().Same(job) && holder.Attempt <= job.GetAttempt() })
+	c, err := j.find(ctx, job.GetUid(), func(holder store.Job) bool { return holder.API().Same(job) && holder.Attempt <= job.GetAttempt() })
 	switch {
 	case err != nil:
 	case c.Name == "":

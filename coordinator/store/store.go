@@ -111,6 +111,8 @@ type Store interface {
 	// Clusters returns all clusters, sorted by name. On error it returns those whose records it
 	// could read.
 	Clusters(ctx context.Context) ([]Cluster, error)
+	// ClustersWithPrefix is Clusters for the names that begin with prefix. It does not read the others.
+	ClustersWithPrefix(ctx context.Context, prefix string) ([]Cluster, error)
 	Cluster(ctx context.Context, name string) (Cluster, error)
 	// Outline is Cluster without Spec, Epoch and Assignments. It is cheap enough for every heartbeat of a
 	// cluster's nodes.

@@ -15,10 +15,15 @@ import (
 
 // Clusters implements store.Store.
 func (s *Store) Clusters(ctx context.Context) ([]store.Cluster, error) {
+	return s.ClustersWithPrefix(ctx, "")
+}
+
+// ClustersWithPrefix implements store.Store.
+func (s *Store) ClustersWithPrefix(ctx context.Context, prefix string) ([]store.Cluster, error) {
 	resp, err := s.transact(ctx, nil,
-		clientv3.OpGet(s.keys.clusters(), clientv3.WithPrefix()),
-		clientv3.OpGet(s.keys.specs(), clientv3.WithPrefix()),
-		clientv3.OpGet(s.keys.epochs(), clientv3.WithPrefix()))
+		clientv3.OpGet(s.keys.clusters()+prefix, clientv3.WithPrefix()),
+		clientv3.OpGet(s.keys.specs()+prefix, clientv3.WithPrefix()),
+		clientv3.OpGet(s.keys.epochs()+prefix, clientv3.WithPrefix()))
 	if err != nil {
 		return nil, s.readError(err, "list clusters")
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -117,10 +118,18 @@ func (s *Store) cluster(name string) (store.Cluster, error) {
 
 // Clusters implements store.Store.
 func (s *Store) Clusters(ctx context.Context) ([]store.Cluster, error) {
+	return s.ClustersWithPrefix(ctx, "")
+}
+
+// ClustersWithPrefix implements store.Store.
+func (s *Store) ClustersWithPrefix(ctx context.Context, prefix string) ([]store.Cluster, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []store.Cluster
 	for _, name := range slices.Sorted(maps.Keys(s.clusters)) {
+		if !strings.HasPrefix(name, prefix) {
+			continue
+		}
 		c, err := s.cluster(name)
 		if err != nil {
 			return nil, err

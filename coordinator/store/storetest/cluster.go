@@ -65,6 +65,11 @@ func clusterLife(t *testing.T, e Environment) {
 	if diff := cmp.Diff([]store.Cluster{demo("a"), demo("b"), demo("bb")}, all); diff != "" {
 		t.Errorf("clusters (-want +got):\n%s", diff)
 	}
+	all, err = e.Store.ClustersWithPrefix(ctx, "b")
+	noError(t, err)
+	if diff := cmp.Diff([]store.Cluster{demo("b"), demo("bb")}, all); diff != "" {
+		t.Errorf("clusters that begin with b (-want +got):\n%s", diff)
+	}
 
 	noError(t, e.Store.DeleteCluster(ctx, f, "b"))
 	noError(t, e.Store.DeleteCluster(ctx, f, "b"))
