@@ -32,17 +32,25 @@ func (c *Consoles) Read(ctx context.Context) (map[string][]byte, error) {
 	}
 	for i := 1; i <= c.Count; i++ {
 		name := guests.Name(i)
-		cmd := exec.CommandContext(ctx, c.Lab.Fermata, "--lab", c.Lab.Dir, "cluster", "console", c.Cluster, name,
-			"--offset", strconv.Itoa(len(c.have[name])))
-		var complaints bytes.Buffer
-		cmd.Stderr = &complaints
-		b, err := cmd.Output()
+		b, err := c.Lab.Console(ctx, c.Cluster, name, len(c.have[name]))
 		if err != nil {
-			return nil, fmt.Errorf("read console of %s: %w: %s", name, err, lastLine(complaints.String()))
+			return nil, err
 		}
 		c.have[name] = append(c.have[name], b...)
 	}
 	return c.have, nil
+}
+
+// Console returns the output of a guest's console from offset on, which is in bytes.
+func (l *Lab) Console(ctx context.Context, cluster, guest string, offset int) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, l.Fermata, "--lab", l.Dir, "cluster", "console", cluster, guest, "--offset", strconv.Itoa(offset))
+	var complaints bytes.Buffer
+	cmd.Stderr = &complaints
+	b, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("read console of %s: %w: %s", guest, err, lastLine(complaints.String()))
+	}
+	return b, nil
 }
 
 // Each calls f for every line on a console that a program of package guests has printed.

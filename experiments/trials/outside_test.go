@@ -24,6 +24,16 @@ func (r *rig) fromGuests(o *labrun.Outsider, name string) (t guests.Totals, comp
 	return s.Totals, len(s.Pairs) > 0
 }
 
+// sentBy returns how many datagrams a guest has last reported as sent.
+func (r *rig) sentBy(guest string) uint64 {
+	r.Helper()
+	console, err := r.Console(r.Context(), r.cluster, guest, 0)
+	if err != nil {
+		r.Fatal(err)
+	}
+	return labrun.LastCanary(console).Sent
+}
+
 // TestOutside_SeesNothingUndone rolls back guests that send numbered datagrams to a receiver
 // outside the cluster, so that they send some of them twice. With hold-until-durable, the
 // receiver must get each datagram exactly once. With allow, it gets some of them twice.
@@ -32,71 +42,63 @@ func TestOutside_SeesNothingUndone(t *testing.T) {
 		t.Run(policy, func(t *testing.T) {
 			mustrun.Need(t, mustrun.UFFD)
 			r := newRig(t, 2, "--bridge", bridge)
-			r.app.Count, r.app.Work = 3, guests.RunCanary // the third one is the outsider
-			r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 200, Length: 8 * time.Second}
+			r.app.Count, r.app.Work = 3, guests.RunCanary // the first one is the outsider, which ends the traffic
+			r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 200}
 			r.start()
 			r.must(nil, "cluster", "create", "-f", r.spec(func(s string) string {
 				s = strings.Replace(s, "  - name: lan\n", "  - name: lan\n    uplink: "+bridge+"\n    outside: "+policy+"\n", 1)
-				before, _, _ := strings.Cut(s, "  - name: g3\n")
-				return before
+				return s[:strings.Index(s, "  - name: g1\n")] + s[strings.Index(s, "  - name: g2\n"):]
 			}))
-			r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1,g2=n2")
-			o, err := r.StartOutsider("n2", bridge, mustrun.GuestDir(t), 3, r.app, float64(r.app.Canary.Rate), t.Output())
+			r.must(nil, "cluster", "start", r.cluster, "--on", "g2=n1,g3=n2")
+			o, err := r.StartOutsider("n2", bridge, mustrun.GuestDir(t), 1, r.app, float64(r.app.Canary.Rate), t.Output())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer o.End()
-			r.app.Count = 2
+			await := func(what string, is func() bool) {
+				t.Helper()
+				if err := labrun.Poll(t.Context(), bootBudget, what, func() (bool, error) { return is(), nil }); err != nil {
+					t.Fatalf("%v; the outsider printed:\n%s", err, o.Report())
+				}
+			}
+			// sendMore waits for two reports of guest 2. It has sent the datagrams between them after the call.
+			sendMore := func() {
+				for range 2 {
+					before := r.sentBy(guests.Name(2))
+					await("the guests to send", func() bool { return r.sentBy(guests.Name(2)) > before })
+				}
+			}
 
 			// With hold-until-durable, nothing leaves the cluster before a checkpoint, not even
 			// the first answers that the canaries need.
-			deadline := time.Now().Add(bootBudget)
-			sending := func() bool {
-				all, err := r.consoles().Read(t.Context())
-				if err != nil {
-					t.Fatal(err)
-				}
-				for _, console := range all {
-					if labrun.LastCanary(console).Phase != "send" {
-						return false
-					}
-				}
-				return true
-			}
-			for !sending() {
-				if time.Now().After(deadline) {
-					t.Fatalf("the guests do not send; the outsider printed:\n%s", o.Report())
-				}
-				time.Sleep(300 * time.Millisecond)
+			await("datagrams outside", func() bool {
 				r.checkpoint("--mode", "live")
-			}
-			time.Sleep(time.Second)
+				return labrun.Sends(o.Report())
+			})
 			r.checkpoint("--mode", "live")
-			time.Sleep(2 * time.Second) // the rollback undoes what the guests send now
-			r.must(nil, "rollback", r.cluster, "--on", "g1=n1,g2=n2")
-			for {
-				time.Sleep(500 * time.Millisecond)
+			sendMore() // the rollback undoes these datagrams
+			r.must(nil, "rollback", r.cluster, "--on", "g2=n1,g3=n2")
+			sendMore()
+			if err := o.StopSending(); err != nil {
+				t.Fatal(err)
+			}
+			var got guests.Totals
+			await("the counts of the outsider", func() (complete bool) {
 				r.checkpoint("--mode", "live")
-				got, complete := r.fromGuests(o, guests.Name(3))
-				if !complete {
-					if time.Now().After(deadline) {
-						t.Fatalf("the outsider has printed no counts:\n%s", o.Report())
-					}
-					continue
+				got, complete = r.fromGuests(o, guests.Name(1))
+				return complete
+			})
+			r.must(nil, "cluster", "show", r.cluster)
+			t.Logf("%s: the outsider received %+v", policy, got)
+			switch {
+			case got.Received == 0:
+				t.Error("nothing has left the cluster")
+			case policy == "allow":
+				if got.Doubled == 0 {
+					t.Error("no datagram was received twice: the trial proves nothing")
 				}
-				r.must(nil, "cluster", "show", r.cluster)
-				t.Logf("%s: the outsider received %+v", policy, got)
-				switch {
-				case got.Received == 0:
-					t.Error("nothing has left the cluster")
-				case policy == "allow":
-					if got.Doubled == 0 {
-						t.Error("no datagram was received twice: the trial proves nothing")
-					}
-				case !got.Clean():
-					t.Error("want every datagram once and in order")
-				}
-				return
+			case !got.Clean():
+				t.Error("want every datagram once and in order")
 			}
 		})
 	}
