@@ -53,14 +53,12 @@ func underFailures(t *trial, every string, seed uint64) {
 	j := t.submit(site.Alice, work{steps: steps, pause: "sleep 1", policies: policy(every)})
 	random := rand.New(rand.NewPCG(seed, 1))
 	var allocated time.Duration
-	for done := false; !done; {
+	done := func() bool { return strings.Contains(j.output(), "g1: result") }
+	for !done() {
 		t.await("the job to run", func() bool { return j.field("State") == "RUNNING" })
 		begun, lasts := time.Now(), time.Duration(random.ExpFloat64()*float64(mtbf))
-		t.await("the result or a failure", func() bool {
-			done = strings.Contains(j.output(), "g1: result")
-			return done || time.Since(begun) > lasts
-		})
-		if allocated += time.Since(begun); !done {
+		t.await("the result or a failure", func() bool { return done() || time.Since(begun) > lasts })
+		if allocated += time.Since(begun); !done() {
 			j.fail()
 		}
 	}
@@ -68,17 +66,26 @@ func underFailures(t *trial, every string, seed uint64) {
 	j.succeeds()
 }
 
-// fail requeues the job without giving it the chance of a last checkpoint.
+// fail ends the job's guests and processes without a warning, like the loss of its nodes, and requeues it. The nodes
+// stay up, because other jobs use them.
 func (j *job) fail() {
-	var leaders []int
-	for pid, line := range j.t.Processes(j.nodes()[0]) {
-		if strings.Contains(line, "slurm run") && strings.Contains(readProc(pid, "environ"), "SLURM_JOB_ID="+j.id+"\x00") {
-			leaders = append(leaders, pid)
-			_ = syscall.Kill(pid, syscall.SIGSTOP) // it may have ended
+	var own []int
+	for _, node := range j.nodes() {
+		for pid, line := range j.t.Processes(node) {
+			if strings.Contains(line, "fermata ") && strings.Contains(readProc(pid, "environ"), "SLURM_JOB_ID="+j.id+"\x00") {
+				own = append(own, pid)
+				_ = syscall.Kill(pid, syscall.SIGSTOP) // it may have ended
+			}
 		}
 	}
+	if j.field("State") != "RUNNING" || strings.Contains(j.output(), "g1: result") { // too late
+		for _, pid := range own {
+			_ = syscall.Kill(pid, syscall.SIGCONT) // likewise
+		}
+		return
+	}
 	j.t.admin("scontrol", "requeuehold", j.id)
-	j.t.must(labrun.Kill(leaders...))
+	j.t.must(labrun.Kill(own...)) // without their anchors, the coordinator stops the guests
 	j.t.await("the job to leave its nodes", func() bool { return j.field("State") == "PENDING" })
 	j.t.admin("scontrol", "release", j.id)
 }
