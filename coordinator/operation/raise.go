@@ -261,11 +261,7 @@ func (r *raising) record(ctx context.Context, tg target) error {
 // refuseCordoned refuses nodes that have been cordoned since the guests were placed. It follows the record, and a drain
 // reads the records after it has cordoned its node. So at least one of the two sees the other.
 func (r *raising) refuseCordoned(ctx context.Context, tg target) error {
-	var nodes []*api.NodeInfo
-	err := r.Term.Surely(ctx, func(ctx context.Context) (err error) {
-		nodes, err = r.Store.Nodes(ctx)
-		return err
-	})
+	nodes, err := r.registered(ctx)
 	for _, n := range nodes {
 		if n.GetCordon() != "" && slices.ContainsFunc(tg.Parts, func(p deploy.Part) bool { return p.Node.Name == n.GetName() }) {
 			return fault.New(fault.Unavailable, "node %s has just been cordoned (%s)", n.GetName(), n.GetCordon())

@@ -155,6 +155,15 @@ func (r *Runner) begin(ctx context.Context, op store.Operation, change func(*sto
 	return r.Term.Begin(ctx, op, change)
 }
 
+// registered returns the nodes for an operation that has begun. It waits for the store, as the end of the operation will.
+func (r *Runner) registered(ctx context.Context) (nodes []*api.NodeInfo, err error) {
+	err = r.Term.Surely(ctx, func(ctx context.Context) (err error) {
+		nodes, err = r.Store.Nodes(ctx)
+		return err
+	})
+	return nodes, err
+}
+
 // Adopt takes over the operations that an earlier leader left unfinished. It claims their
 // clusters before it returns, so that no other operation begins on them, and recovers them
 // in the background.

@@ -100,9 +100,9 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 // endGuests ends the guests of a cluster on the nodes in its record and on every other live
 // node. The nodes of a job end its guests themselves, so for those it waits for no lost node, and calls no others.
 func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.Cluster) error {
-	infos, err := r.Store.Nodes(ctx)
+	infos, err := r.registered(ctx)
 	if err != nil {
-		return fmt.Errorf("list nodes: %w", err)
+		return err
 	}
 	seen := inventory.Registered(infos)
 	targets, unknown := seen.Named(slices.Collect(maps.Values(c.Assignments)))

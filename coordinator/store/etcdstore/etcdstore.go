@@ -27,16 +27,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 const (
@@ -187,10 +192,27 @@ func (s *Store) holds(f store.Fence) []clientv3.Cmp {
 	}
 }
 
+// rereadPause is the time between two tries of a read.
+const rereadPause = 50 * time.Millisecond
+
 // transact commits one transaction. It sets its own deadline, because the client would wait
 // forever for an unreachable etcd.
-func (s *Store) transact(ctx context.Context, conditions []clientv3.Cmp, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
+//
+// The client never repeats a transaction. One that only reads is repeated here, so that it survives the loss of
+// the member that it has asked, and an election.
+func (s *Store) transact(ctx context.Context, conditions []clientv3.Cmp, ops ...clientv3.Op) (resp *clientv3.TxnResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	return s.client.Txn(ctx).If(conditions...).Then(ops...).Commit()
+	writes := slices.ContainsFunc(ops, func(op clientv3.Op) bool { return !op.IsGet() })
+	_ = wait.Until(ctx, rereadPause, func() (bool, error) { // err says more than the end of ctx
+		resp, err = s.client.Txn(ctx).If(conditions...).Then(ops...).Commit()
+		return writes || !isUnavailable(err), nil
+	})
+	return resp, err
+}
+
+// isUnavailable reports whether a connection has broken, or etcd is without a leader for the moment.
+func isUnavailable(err error) bool {
+	refusal, ok := errors.AsType[rpctypes.EtcdError](err)
+	return status.Code(err) == codes.Unavailable || ok && refusal.Code() == codes.Unavailable
 }

@@ -8,8 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"fermata/coordinator/etcdembed/etcdtest"
 	"fermata/coordinator/store"
@@ -273,6 +276,45 @@ func TestRead_DamagedRecords(t *testing.T) {
 	put("nodes/n", `{"version":1,"info":{"name":7}}`)
 	_, err = s.Nodes(ctx)
 	check("nodes", err, fault.Corrupt)
+}
+
+// failingKV lets transactions fail with the errors in next, one after the other.
+type failingKV struct {
+	clientv3.KV
+	next []error
+}
+
+type failedTxn struct{ err error }
+
+func (f failedTxn) If(...clientv3.Cmp) clientv3.Txn        { return f }
+func (f failedTxn) Then(...clientv3.Op) clientv3.Txn       { return f }
+func (f failedTxn) Else(...clientv3.Op) clientv3.Txn       { return f }
+func (f failedTxn) Commit() (*clientv3.TxnResponse, error) { return nil, f.err }
+
+func (f *failingKV) Txn(ctx context.Context) clientv3.Txn {
+	if len(f.next) == 0 {
+		return f.KV.Txn(ctx)
+	}
+	err := f.next[0]
+	if f.next = f.next[1:]; err == nil {
+		return f.KV.Txn(ctx)
+	}
+	return failedTxn{err}
+}
+
+func TestTransact_RepeatsOnlyReads(t *testing.T) {
+	client := etcdtest.Client(t)
+	s, f := open(t, client, "/p"), elect(t, client, "/p", "a")
+	reset := status.Error(codes.Unavailable, "connection reset by peer")
+	kv := &failingKV{KV: client.KV, next: []error{reset, rpctypes.ErrLeaderChanged}}
+	client.KV = kv
+	if _, err := s.Nodes(t.Context()); err != nil {
+		t.Errorf("a read: %v", err)
+	}
+	kv.next = []error{nil, reset} // the write follows a read
+	if err := s.CreateCluster(t.Context(), f, cluster("web")); fault.ClassOf(err) != fault.Unknown {
+		t.Errorf("a write: %v, want the class unknown", err)
+	}
 }
 
 func TestConfig_Validate(t *testing.T) {
