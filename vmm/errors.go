@@ -6,7 +6,7 @@ import "errors"
 var (
 	// ErrGone: the machine's process has ended, or its PID now belongs to
 	// another process.
-	ErrGone = errors.New("machine is gone")
+	ErrGone error = gone{}
 	// ErrDetached: Detach was called on the handle.
 	ErrDetached = errors.New("handle is detached")
 	// ErrNotStopped: the call needs a stopped guest.
@@ -54,3 +54,10 @@ var (
 	// ErrUnknownNIC: the machine has no network card of that name.
 	ErrUnknownNIC = errors.New("no such network card")
 )
+
+// gone is the one error with a class (see package protocol/fault), because any call can return it. Without a class,
+// the death of a guest would be reported as a defect of the caller.
+type gone struct{}
+
+func (gone) Error() string      { return "machine is gone" }
+func (gone) FaultClass() string { return "aborted" }

@@ -94,6 +94,7 @@ var quickCells = []string{
 	"checkpoint / commit / stop leader 5 s",
 	"rollback / check-guests / repository hangs",
 	"rollback / create-guests / kill leader",
+	"rollback / create-guests / kill QEMU",
 	"rollback / record / etcd quorum lost",
 	"restart / destroy-guests / repository read-only",
 	"restart / check-guests / repository full",

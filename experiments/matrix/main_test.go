@@ -13,8 +13,8 @@ func TestRun_Quick(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.FUSE, mustrun.Etcd, mustrun.GuestImage)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t), "--labs", "1",
 		"--faults", "kill QEMU,kill agent,leader cut from etcd,etcd member lost,repository read-only")
-	if len(doc.Rows) != 5 {
-		t.Errorf("%d cells, want 5", len(doc.Rows))
+	if len(doc.Rows) != 6 {
+		t.Errorf("%d cells, want 6", len(doc.Rows))
 	}
 	for _, r := range doc.Rows {
 		if len(r.Findings) > 0 {

@@ -82,7 +82,7 @@ func (k *Keeper) StepClocks(ctx context.Context, req *api.StepClocksRequest) (*a
 	for i, guest := range guests {
 		g.Go(func() error {
 			if err := guest.Machine.Continue(ctx); err != nil {
-				return fmt.Errorf("continue guest %s: %w", guest.Spec.Name, err)
+				return err
 			}
 			if err := stepClock(ctx, guest); err != nil {
 				k.Host.Log.Warn("cannot set the guest's clock", "cluster", c.Name, "guest", guest.Spec.Name, "error", err)
@@ -120,8 +120,7 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 	var wg sync.WaitGroup
 	for i, g := range guests {
 		wg.Go(func() {
-			if err := k.Host.Continue(ctx, g); err != nil {
-				errs[i] = fmt.Errorf("continue guest %s: %w", g.Spec.Name, err)
+			if errs[i] = k.Host.Continue(ctx, g); errs[i] != nil {
 				return
 			}
 			errs[i] = k.Wire.Ungate(g)

@@ -3,7 +3,6 @@ package member
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -62,7 +61,7 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 		case errors.Is(err, vmm.ErrRan):
 			g.ran = true
 		case err != nil:
-			return fmt.Errorf("continue guest %s: %w", g.Spec.Name, err)
+			return err
 		}
 		g.times.begin(stepUngate)
 	}

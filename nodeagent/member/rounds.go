@@ -12,7 +12,6 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
-	"fermata/vmm"
 	"fermata/vmm/uffd"
 )
 
@@ -215,7 +214,7 @@ func (r *Rounds) lostGuest(err error) bool {
 		default:
 		}
 	}
-	return errors.Is(err, vmm.ErrGone) || errors.Is(err, uffd.ErrGone)
+	return errors.Is(err, uffd.ErrGone)
 }
 
 // classify records the class of a round's first failure.

@@ -92,7 +92,7 @@ func (s *session) each(ctx context.Context, step string, f func(context.Context,
 	for _, g := range s.guests {
 		group.Go(func() error {
 			err := f(ctx, g)
-			if fault.ClassOf(err) == fault.Internal && (errors.Is(err, vmm.ErrGone) || errors.Is(err, uffd.ErrRevoked)) {
+			if errors.Is(err, vmm.ErrGone) || fault.ClassOf(err) == fault.Internal && errors.Is(err, uffd.ErrRevoked) {
 				err = captureFault(err) // both can happen in every step
 			}
 			if err != nil {

@@ -356,7 +356,7 @@ func (v *volume) addTo(image *api.GuestImage, report *api.GuestReport) {
 func captureFault(err error) error {
 	switch {
 	case errors.Is(err, vmm.ErrGone):
-		return fault.WithHint(fault.Wrap(fault.Aborted, err, ""), "use `fermata rollback` to go back to a checkpoint")
+		return fault.WithHint(err, "use `fermata rollback` to go back to a checkpoint")
 	case errors.Is(err, capture.ErrStalled):
 		return fault.Wrap(fault.Deadline, err, "capture")
 	case errors.Is(err, uffd.ErrRevoked):

@@ -148,12 +148,12 @@ func (m *Monitor) Said() string {
 
 // LastWords joins the last three messages of QEMU's log into one line, because QEMU logs the
 // cause of a problem before its consequences. It omits warnings, of which even a healthy start
-// may have many.
+// may have many, and the complaint that follows every load of a state without a description of its fields.
 func LastWords(log []byte) string {
 	const most = 3
 	var lines []string
 	for line := range strings.Lines(string(log)) {
-		if line = strings.TrimSpace(line); line != "" && !strings.Contains(line, ": warning: ") {
+		if line = strings.TrimSpace(line); line != "" && !strings.Contains(line, ": warning: ") && !strings.Contains(line, "Expected vmdescription section") {
 			lines = append(lines, line)
 		}
 	}

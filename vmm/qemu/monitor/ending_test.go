@@ -3,7 +3,7 @@ package monitor
 import "testing"
 
 func TestLastWords(t *testing.T) {
-	const log = "one\nq: warning: two\nthree\n\nfour\nq: warning: five\nsix\n"
+	const log = "one\nq: warning: two\nthree\n\nfour\nq: warning: five\nsix\nq: Expected vmdescription section, but got 0\n"
 	if got := LastWords([]byte(log)); got != "three; four; six" {
 		t.Errorf("last words %q, want the last three messages without warnings", got)
 	}
