@@ -135,11 +135,10 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 	check("PreemptMode", !strings.Contains(mode, "CANCEL"), doctor.Warn, mode,
 		"preempted jobs do not come back; use PreemptMode=REQUEUE, with a GraceTime that suffices for a checkpoint")
 
-	delay, remedy := "cred_expire", "add cred_expire=10 to AuthInfo"
-	if s.atLeast(25, 11) {
-		delay, remedy = "requeue_delay", "set SchedulerParameters=requeue_delay=5, or submit jobs with --requeue=expedite"
+	short, remedy := strings.Contains(s["AuthInfo"], "cred_expire"), "add cred_expire=10 to AuthInfo"
+	if s.atLeast(25, 11) { // the default of requeue_delay is cred_expire
+		short, remedy = short || strings.Contains(s["SchedulerParameters"], "requeue_delay"), "add requeue_delay=2 to SchedulerParameters"
 	}
-	short := strings.Contains(s["AuthInfo"]+s["SchedulerParameters"], delay)
 	found := map[bool]string{true: "shortened", false: "two minutes"}[short]
 	check("wait after a requeue", short, doctor.Warn, found, remedy)
 	return all

@@ -40,6 +40,7 @@ KillWait = 30 sec
 	for _, c := range []struct{ from, to, want string }{
 		{"", "", ""},
 		{"22.05", "20.11", "version"},
+		{"22.05", "26.05", ""},
 		{"Prolog[1] = " + dir + "/hook", "", "Prolog"},
 		{dir + "/*", "(null)", "Epilog"},
 		{"EpilogSlurmctld", "Other", "EpilogSlurmctld"},
