@@ -53,8 +53,11 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		if *quick {
 			*names = quickScenarios
 		}
-		if o.scenarios = scenarios; *measure > 0 {
+		switch o.scenarios = scenarios; {
+		case *measure > 0:
 			o.scenarios = measurements(*measure)
+		case site.Expedites():
+			o.scenarios = slices.Concat(scenarios, expedited)
 		}
 		if *names != "" {
 			wanted := strings.Split(*names, ",")
@@ -77,6 +80,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 // row is the result of one scenario.
 type row struct {
 	Scenario string `json:"scenario"`
+	Slurm    string `json:"slurm"`    // its version
 	Attempts int    `json:"attempts"` // in which guests ran, of all its jobs
 	// The time from a disturbance until the job computes again. Ours is the last checkpoint and the restart.
 	SchedulerS float64 `json:"scheduler_s,omitempty"`
@@ -96,7 +100,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	note := result.Notes(stderr)
-	note("starting munged, slurmctld, three slurmd and a lab")
+	note("starting munged, Slurm %s with three nodes, and a lab", site.Version())
 	s, err := site.Start(ctx, o.Config)
 	if err != nil {
 		return err
@@ -131,7 +135,7 @@ func tryAll(ctx context.Context, s *site.Site, o options, note func(string, ...a
 	running.SetLimit(o.atOnce)
 	for i, sc := range o.scenarios {
 		running.Go(func() error {
-			t, begun := &trial{Site: s, ctx: ctx, row: row{Scenario: sc.name}}, time.Now()
+			t, begun := &trial{Site: s, ctx: ctx, row: row{Scenario: sc.name, Slurm: site.Version()}}, time.Now()
 			err := t.try(sc.run)
 			if err != nil {
 				t.row.Finding, _, _ = strings.Cut(err.Error(), "\n")

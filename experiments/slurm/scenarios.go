@@ -45,7 +45,7 @@ var scenarios = []scenario{
 	{"array", true, array},
 	{"preemption", true, preemption},
 	{"drain", true, drain},
-	{"node dies", true, nodeDies},
+	{"node dies", true, func(t *trial) { nodeDies(t) }},
 	{"node cut off", true, nodeCutOff},
 	{"node reboots", true, nodeReboots},
 	{"agent dead", true, agentDead},
@@ -54,6 +54,13 @@ var scenarios = []scenario{
 	{"no quorum", true, func(t *trial) { outage(t, loseQuorum) }},
 	{"repository full", true, func(t *trial) { outage(t, func(t *trial) func() error { return t.Repository.Refuse(syscall.ENOSPC) }) }},
 	{"repository hangs", true, func(t *trial) { outage(t, func(t *trial) func() error { return t.Repository.Hang() }) }},
+}
+
+// expedited are the scenarios for Slurm 25.11 and later.
+var expedited = []scenario{
+	{"expedite", false, expedite},
+	{"expedite, failure", false, expediteFailure},
+	{"expedite, node dies", true, func(t *trial) { nodeDies(t, "--requeue=expedite") }},
 }
 
 var (
@@ -82,6 +89,23 @@ func requeue(t *trial) {
 	j := t.submit(site.Alice, usual).working()
 	j.resumes(j.step(), func() { t.admin("scontrol", "requeue", j.id) })
 	j.succeeds()
+}
+
+// expedite: an expedited job goes on after a warning and after a requeue by hand.
+func expedite(t *trial) {
+	j := t.submit(site.Alice, work{steps: 100}, "--requeue=expedite").working()
+	j.resumes(j.step(), func() { t.admin("scancel", "--signal=USR1", j.id) })
+	j.resumes(j.step(), func() { t.admin("scontrol", "requeue", j.id) })
+	j.succeeds()
+}
+
+// expediteFailure: Slurm holds an expedited job that fails by itself, instead of ending it.
+func expediteFailure(t *trial) {
+	j := t.submit(site.Alice, work{steps: 4, end: exitWith(3)}, "--requeue=expedite")
+	j.awaitText("g1: result")
+	t.await("the job to be held", func() bool { return strings.Contains(j.field("Reason"), "held") })
+	t.run(site.Head, j.user, "scancel", j.id)
+	j.ends("CANCELLED", -1)
 }
 
 func suspend(t *trial) {
@@ -251,8 +275,8 @@ func drain(t *trial) {
 }
 
 // nodeDies: the node on which the job script runs dies with everything on it.
-func nodeDies(t *trial) {
-	j := t.submit(site.Alice, usual).working()
+func nodeDies(t *trial, flags ...string) {
+	j := t.submit(site.Alice, usual, flags...).working()
 	node := j.nodes()[0]
 	defer func() { t.must(t.Reboot(t.ctx, node)) }()
 	j.resumes(j.checkpoint(), func() { t.must(t.KillNode(t.ctx, node)) })

@@ -276,8 +276,8 @@ func (j *job) ends(state string, status int) {
 		return slices.Contains(finalStates, is)
 	})
 	j.t.require(is == state, "job %s is %s, want %s", j.id, is, state)
-	code := j.field("exit_code") // as from wait(2)
-	j.t.require(status < 0 || code == strconv.Itoa(status<<8), "job %s has the wait status %s, want the exit status %d", j.id, code, status)
+	code := j.field("exit_code") // as from wait(2), or in newer versions STATUS:SIGNAL
+	j.t.require(status < 0 || code == strconv.Itoa(status<<8) || code == fmt.Sprint(status, ":0"), "job %s has the exit code %s, want the exit status %d", j.id, code, status)
 }
 
 // succeeds waits for the end of the job, which must have the right result.

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"fermata/experiments/labrun"
@@ -67,6 +68,16 @@ func (s *Site) Home(user string) string { return s.path("home", user) }
 // HasCgroups reports whether Slurm confines jobs. That of Debian 12 needs systemd for version 2 of control groups, so
 // a site uses them only if the host has version 1.
 func (s *Site) HasCgroups() bool { return len(s.cgroups) > 0 }
+
+// Version returns the version of the installed Slurm, such as "22.05.8", or an empty string.
+var Version = sync.OnceValue(func() string {
+	out, _ := exec.Command("slurmd", "-V").Output() // Start reports that it is missing
+	_, version, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
+	return version
+})
+
+// Expedites reports whether Slurm has requeue_delay and --requeue=expedite.
+func Expedites() bool { return Version() >= "25.11" }
 
 // Start starts a site, and returns when all nodes are idle. The caller must call End. After an error, nothing is left.
 func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
@@ -173,6 +184,10 @@ func (s *Site) slurmConf() string {
 	if s.HasCgroups() {
 		confinement = "ProctrackType=proctrack/cgroup\nTaskPlugin=task/cgroup"
 	}
+	var requeues string
+	if Expedites() {
+		requeues = ",requeue_delay=2\nSlurmctldParameters=enable_expedited_requeue"
+	}
 	return strings.ReplaceAll(`ClusterName=site
 SlurmctldHost=head
 SlurmUser=slurm
@@ -191,7 +206,7 @@ ReturnToService=2
 SlurmdTimeout=15
 MessageTimeout=10
 PrologEpilogTimeout=15
-SchedulerParameters=bf_interval=2,sched_interval=1,batch_sched_delay=0
+SchedulerParameters=bf_interval=2,sched_interval=1,batch_sched_delay=0`+requeues+`
 `+confinement+`
 Include fermata.conf
 PrologSlurmctld=/etc/slurm/fermata-hook
