@@ -150,7 +150,7 @@ mv hosts etc/hosts
 for user in $USERS; do
 	name=${user%:*} id=${user#*:}
 	sed -i "/^$name:/d" etc/passwd etc/group
-	echo "$name:x:$id:$id::$PWD/home/$name:/bin/sh" >>etc/passwd
+	echo "$name:*:$id:$id::$PWD/home/$name:/bin/sh" >>etc/passwd # with x, su would need an entry in shadow
 	echo "$name:x:$id:" >>etc/group
 	install -d -m 700 -o "$id" -g "$id" "home/$name"
 done
