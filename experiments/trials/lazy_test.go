@@ -84,8 +84,11 @@ func newLazyRig(t *testing.T) *lazyRig {
 // images runs a verb of `fermata image`.
 func (r *lazyRig) images(args ...string) {
 	r.Helper()
-	args = append([]string{"image"}, args...)
-	r.must(nil, append(args, "--repository", r.repository, "--key-file", filepath.Join(r.Dir, "repository.key"))...)
+	r.must(nil, slices.Concat([]string{"image"}, args, r.repositoryFlags())...)
+}
+
+func (r *lazyRig) repositoryFlags() []string {
+	return []string{"--repository", r.repository, "--key-file", filepath.Join(r.Dir, "repository.key")}
 }
 
 func (r *lazyRig) check(err error) {
@@ -191,6 +194,50 @@ func (r *lazyRig) packsFail(f faultfs.Fault) {
 	})
 }
 
+// ownFileSystem mounts a tmpfs on a directory in the node's state_dir, and returns its path.
+func (r *lazyRig) ownFileSystem(name, size string) string {
+	dir := filepath.Join(r.state, name)
+	r.check(errors.Join(os.MkdirAll(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=700,size="+size)))
+	r.Cleanup(func() {
+		_ = r.Command(context.Background(), io.Discard, nil, "cluster", "stop", r.cluster) // else the lab ends the guest
+		r.check(unix.Unmount(dir, unix.MNT_DETACH))
+	})
+	return dir
+}
+
+// fill takes all free space of a file system until free is called.
+func (r *lazyRig) fill(dir string) (free func()) {
+	ballast, err := os.Create(filepath.Join(dir, "ballast"))
+	r.check(err)
+	defer ballast.Close()
+	for block := make([]byte, 1<<20); err == nil; {
+		_, err = ballast.Write(block)
+	}
+	if !errors.Is(err, unix.ENOSPC) {
+		r.Fatal(err)
+	}
+	return func() { r.check(os.Remove(ballast.Name())) }
+}
+
+// changedBytes returns how much of a disk differs between two checkpoints.
+func (r *lazyRig) changedBytes(disk, from, to string) (sum int64) {
+	var diff struct {
+		Guests []struct {
+			Images []struct {
+				Name    string
+				Changed int64 `json:"changed_bytes"`
+			}
+		}
+	}
+	r.must(&diff, append([]string{"checkpoints", "diff", from, to, "-o", "json"}, r.repositoryFlags()...)...)
+	for _, image := range diff.Guests[0].Images {
+		if image.Name == disk {
+			sum += image.Changed
+		}
+	}
+	return sum
+}
+
 // flipPacks damages all packs, or undoes that.
 func (r *lazyRig) flipPacks() {
 	for _, path := range r.files(r.repository, "packs/*/*.pack") {
@@ -283,9 +330,7 @@ func (r *lazyRig) awaitIndependence() {
 // wrong bytes.
 func TestLazyDisks(t *testing.T) {
 	r := newLazyRig(t)
-	cache := filepath.Join(r.state, "images")
-	r.check(errors.Join(os.Mkdir(cache, 0o700), unix.Mount("tmpfs", cache, "tmpfs", 0, "size=16m")))
-	defer unix.Unmount(cache, unix.MNT_DETACH)
+	cache, overlays := r.ownFileSystem("images", "16m"), r.ownFileSystem("guests", "1g")
 
 	r.Log("QEMU is killed")
 	r.raise("cluster", "start")
@@ -319,12 +364,8 @@ func TestLazyDisks(t *testing.T) {
 		t.Errorf("the stranger got %v, want the end of the connection", err)
 	}
 
-	r.Log("the node's disk is full")
-	ballast := filepath.Join(cache, "ballast")
-	if err := os.WriteFile(ballast, make([]byte, 16<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
-		t.Fatal(err)
-	}
-	r.outage("vda", "free some space", func() { r.check(os.Remove(ballast)) })
+	r.Log("the disk with the node's images is full")
+	r.outage("vda", "free some space", r.fill(cache))
 
 	r.Log("the repository is damaged")
 	r.flipPacks()
@@ -344,6 +385,9 @@ func TestLazyDisks(t *testing.T) {
 	r.must(nil, "checkpoints", "delete", first.ID)
 	r.do("dd if=/dev/vdd iflag=direct bs=4k skip=1 count=1 | grep -q lazylazy")
 	r.probe("vdc")()
+
+	r.Log("the disk with the overlays is full")
+	r.outage("vdc", "free some space", r.fill(overlays))
 
 	r.Log("connections are cut during writes")
 	cuts := 0
@@ -384,13 +428,20 @@ func TestLazyDisks(t *testing.T) {
 		t.Error("the new agent has replaced the filler")
 	}
 
+	var last string
 	for _, mode := range []string{"stop", "auto"} {
 		r.Log("a checkpoint of lazy disks in mode", mode)
-		r.checkpoint("--mode", mode)
+		last = r.checkpoint("--mode", mode).ID
 		r.raise("rollback")
 		r.probe("vdc")()
 	}
 	hold := slices.Max(r.files(r.repository, "claims/"+r.cluster+"/*"))
+
+	r.Log("checkpoints are compared without the base image that is outside the repository")
+	r.do("dd if=/dev/urandom of=/dev/vdd oflag=direct bs=4k seek=2 count=1")
+	if changed := r.changedBytes("d", last, r.checkpoint().ID); changed != 4096 {
+		t.Errorf("%d bytes of disk d have changed, want 4096", changed)
+	}
 	r.readOverlays()
 	r.awaitIndependence()
 	r.do("kill $scribe && wait $scribe && sync")
