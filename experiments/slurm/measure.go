@@ -36,9 +36,10 @@ func policy(every string) string {
 	return fmt.Sprintf("checkpoint: {every: %s, mtbf: %s}", every, mtbf)
 }
 
-// overhead measures how long fixed work takes, from its first step to its last. It keeps one processor busy.
+// overhead measures how long fixed work takes, from its first step to its last. It keeps one processor busy
+// for long enough that several automatic checkpoints fall into it.
 func overhead(t *trial, every string) {
-	j := t.submit(site.Alice, work{steps: 100, pause: "n=0; while [ $n -lt 3000 ]; do n=$((n+1)); done", policies: policy(every)})
+	j := t.submit(site.Alice, work{steps: 600, pause: "n=0; while [ $n -lt 3000 ]; do n=$((n+1)); done", policies: policy(every)})
 	j.awaitText("step 1\n")
 	begun := time.Now()
 	j.awaitText("g1: result")
