@@ -128,7 +128,13 @@ func (v *Volume) KillBrick(i int) error {
 func (v *Volume) Close() error {
 	var errs []error
 	if mounted(v.point) {
-		if err := unix.Unmount(v.point, 0); err != nil {
+		// A child of this process has copies of its open files between fork and exec.
+		var err error
+		_ = await("the unmount", func() bool { // err says more
+			err = unix.Unmount(v.point, 0)
+			return !errors.Is(err, unix.EBUSY)
+		})
+		if err != nil {
 			errs = append(errs, fmt.Errorf("unmount: %w", err), unix.Unmount(v.point, unix.MNT_DETACH))
 		}
 	}
