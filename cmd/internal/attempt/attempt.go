@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -50,7 +49,7 @@ type Config struct {
 
 	Margin   time.Duration // the last checkpoint is to be durable so long before the end
 	Stay     bool          // at the end of its time, the job only takes a checkpoint, and runs on
-	Patience time.Duration // how long to try again if the cluster cannot be brought up
+	Patience time.Duration // how long to try again if the cluster cannot be brought up, or saved before an unknown end
 	Poll     time.Duration // between two looks at the cluster, and between two tries of a call
 
 	Console io.Writer                        // gets whole lines
@@ -284,18 +283,24 @@ func (a *attempt) note(c *api.Cluster) {
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 }
 
-// save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave.
+// save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
+// is warned of an end that it does not know, it tries for as long as Patience allows.
 func (a *attempt) save(ctx context.Context, why Warning) {
 	if why == Lost {
 		a.Notice("the job's processes on its nodes have ended")
 		return
 	}
-	tries := hurriedTries
-	if a.Notice("taking a last checkpoint, because %s", reasons[why]); why == Walltime && !a.end.IsZero() {
+	a.Notice("taking a last checkpoint, because %s", reasons[why])
+	tries, until := hurriedTries, time.Now() // it gives up when it has used both
+	switch {
+	case why != Walltime:
+	case a.end.IsZero():
+		until = until.Add(a.Patience)
+	default:
+		until = later(a.end.Add(-a.Margin/3), until.Add(a.cost))
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, later(a.end.Add(-a.Margin/3), time.Now().Add(a.cost)))
+		ctx, cancel = context.WithDeadline(ctx, until)
 		defer cancel()
-		tries = math.MaxInt
 	}
 	asked, req := time.Now(), &api.CheckpointRequest{Cluster: a.cluster, RequestId: rand.Text()}
 	var result *api.Event
@@ -306,7 +311,7 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err
 		}
-		return err == nil || !passing(err) || tries == 0, nil
+		return err == nil || !passing(err) || tries <= 0 && time.Now().After(until), nil
 	})
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))

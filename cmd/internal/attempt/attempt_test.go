@@ -32,10 +32,28 @@ func TestRun_SavesBeforeTheTimeIsOver(t *testing.T) {
 	}
 }
 
-func TestRun_AttemptThatSavesNothingIsStuck(t *testing.T) {
+func TestRun_KeepsTryingAfterAWarningOfAnUnknownEnd(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	j := s.admit(uid, "1", s.nodes[0]).launch(true).running()
+	for range 5 {
+		s.nodes[0].Inject(coordinatortest.Prepare, coordinatortest.Refuse(fault.NoSpace, "full"))
+	}
+	j.warnings <- attempt.Walltime
+	if result, err := j.wait(); err != nil || result.Outcome != attempt.Paused || !j.said("took") {
+		t.Errorf("ended with %+v and %v, want a pause after a checkpoint", result, err)
+	}
+}
+
+func TestRun_AttemptThatSavesNothingIsStuck(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	first := s.admit(uid, "1", s.nodes[0]).launch(true).running() // waits until the site is up
+	first.kill()
+	first.epilog(s.nodes...)
+	j := s.admit(uid, "1", s.nodes[0])
+	j.patience = 0
+	j.launch(true).running()
 	for range 3 {
 		s.nodes[0].Inject(coordinatortest.Prepare, coordinatortest.Refuse(fault.NoSpace, "full"))
 	}

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -55,8 +56,12 @@ var endings = map[string]func(*history) bool{
 		h.job.warnings <- attempt.Terminate
 		return true
 	},
-	"walltime": func(h *history) bool {
-		h.job.locked(func() { h.job.end = time.Now().Add(patience + 5*time.Second) })
+	"walltime by the clock": func(h *history) bool {
+		h.job.locked(func() { h.job.end = time.Now().Add(patience) })
+		h.job.warnings <- attempt.Continued
+		return true
+	},
+	"walltime by a signal": func(h *history) bool {
 		h.job.warnings <- attempt.Walltime
 		return true
 	},
@@ -146,7 +151,7 @@ func (h *history) end() {
 	result, err := h.job.wait()
 	if saves {
 		took := h.job.said("took")
-		if h.checkpointed(took); err != nil || result.Outcome != attempt.Paused || !took && (!lost || name == "walltime") {
+		if h.checkpointed(took); err != nil || result.Outcome != attempt.Paused || !took && (!lost || strings.HasPrefix(name, "walltime")) {
 			h.t.Fatalf("the attempt has ended with %+v and %v; took a last checkpoint: %t", result, err, took)
 		}
 	}

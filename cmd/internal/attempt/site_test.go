@@ -175,6 +175,7 @@ type job struct {
 	site     *site
 	nodes    []*node
 	target   remote.Target
+	patience time.Duration
 	warnings chan attempt.Warning
 	kill     func()        // like SIGKILL: it says nothing more to the coordinator
 	done     chan struct{} // closed when result and err are set
@@ -183,6 +184,7 @@ type job struct {
 
 	mu      sync.Mutex
 	end     time.Time // guarded by mu
+	asked   bool      // for end; guarded by mu
 	killed  bool      // guarded by mu
 	notices string    // guarded by mu
 }
@@ -190,7 +192,7 @@ type job struct {
 // admit does what the prolog and the anchors do.
 func (s *site) admit(user uint32, id string, nodes ...*node) *job {
 	s.attempts++
-	j := &job{Job: &api.Job{Uid: user, Id: id, Attempt: s.attempts}, site: s, nodes: nodes, warnings: make(chan attempt.Warning, 1), done: make(chan struct{})}
+	j := &job{Job: &api.Job{Uid: user, Id: id, Attempt: s.attempts}, site: s, nodes: nodes, patience: patience, warnings: make(chan attempt.Warning, 1), done: make(chan struct{})}
 	for _, n := range nodes {
 		n.BeginJob(j.Job)
 	}
@@ -206,7 +208,7 @@ func (j *job) launch(fresh bool) *job {
 	stop := j.site.background(func(ctx context.Context) error {
 		defer close(j.done)
 		j.result, j.err = attempt.Run(ctx, attempt.Config{
-			Dial: j.dial, End: j.askEnd, Warnings: j.warnings, Margin: patience, Patience: patience, Poll: 20 * time.Millisecond,
+			Dial: j.dial, End: j.askEnd, Warnings: j.warnings, Margin: patience, Patience: j.patience, Poll: 20 * time.Millisecond,
 			Request: &api.BeginAttemptRequest{Key: key, SpecYaml: []byte(specText), Nodes: uint32(len(j.nodes)), Every: "never", Fresh: fresh},
 			Console: io.Discard, Notice: j.notice,
 		})
@@ -239,7 +241,7 @@ func (j *job) dial(ctx context.Context) (_ attempt.Conn, err error) {
 }
 
 func (j *job) askEnd(context.Context) (end time.Time, _ error) {
-	j.locked(func() { end = j.end })
+	j.locked(func() { end, j.asked = j.end, true })
 	return end, nil
 }
 
@@ -263,10 +265,13 @@ func (j *job) ended() bool {
 	}
 }
 
-// running waits until the job's guests run.
+// running waits until the job's guests run, and the job has asked for its time limit.
 func (j *job) running() *job {
 	j.site.t.Helper()
-	j.site.await("the guests run", func() bool { return j.said("started") || j.said("restarted") || j.ended() })
+	j.site.await("the guests run", func() (asked bool) {
+		j.locked(func() { asked = j.asked })
+		return asked || j.ended()
+	})
 	if j.ended() {
 		j.site.t.Fatalf("attempt %d has ended early: %+v, %v", j.Attempt, j.result, j.err)
 	}
