@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -179,8 +179,7 @@ func TestCheckGuests_CountsSpace(t *testing.T) {
 			if kind == storage.KindMemory {
 				small, ofGuest = host.MemoryDir, host.MemoryPath
 			}
-			must(unix.Mount("tmpfs", small, "tmpfs", 0, fmt.Sprint("size=", 2*size)))
-			t.Cleanup(func() { must(unix.Unmount(small, 0)) })
+			mounttest.Mount(t, "tmpfs", small, fmt.Sprint("size=", 2*size))
 
 			repo, err := b.agent.storage.Within(t.Context())
 			must(err)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/experiments/guests"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -22,20 +23,9 @@ import (
 
 // smallState puts the state directory of a node on its own small file system.
 func (r *rig) smallState(n *rigNode, size string) {
-	t := r.t
-	t.Helper()
-	if err := os.MkdirAll(n.cfg.StateDir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Mount("tmpfs", n.cfg.StateDir, "tmpfs", 0, "size="+size); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		r.stop(n.name)
-		if err := unix.Unmount(n.cfg.StateDir, 0); err != nil {
-			t.Error(err)
-		}
-	})
+	r.t.Helper()
+	mounttest.Mount(r.t, "tmpfs", n.cfg.StateDir, "size="+size)
+	r.t.Cleanup(func() { r.stop(n.name) })
 }
 
 // fill fills the file system of a node's state directory almost completely. The function that it

@@ -25,6 +25,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/imageio/repository"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/nodeagent/capture"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
@@ -446,14 +447,7 @@ func hugetlbfs(t testing.TB, n int64) string {
 		t.Fatalf("reserved %s huge pages, want %d: %v", now, want, err)
 	}
 	dir := t.TempDir()
-	if err := unix.Mount("none", dir, "hugetlbfs", 0, "pagesize=2M"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, 0); err != nil {
-			t.Error(err)
-		}
-	})
+	mounttest.Mount(t, "hugetlbfs", dir, "pagesize=2M")
 	return dir
 }
 

@@ -21,6 +21,7 @@ import (
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/imageio/vfs/faultfs"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/nodeagent/filler"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -89,13 +90,6 @@ func (r *lazyRig) images(args ...string) {
 
 func (r *lazyRig) repositoryFlags() []string {
 	return []string{"--repository", r.repository, "--key-file", filepath.Join(r.Dir, "repository.key")}
-}
-
-func (r *lazyRig) check(err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatal(err)
-	}
 }
 
 // raise runs a command that creates the guest, with lazy disks.
@@ -197,10 +191,9 @@ func (r *lazyRig) packsFail(f faultfs.Fault) {
 // ownFileSystem mounts a tmpfs on a directory in the node's state_dir, and returns its path.
 func (r *lazyRig) ownFileSystem(name, size string) string {
 	dir := filepath.Join(r.state, name)
-	r.check(errors.Join(os.MkdirAll(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=700,size="+size)))
+	mounttest.Mount(r, "tmpfs", dir, "mode=700,size="+size)
 	r.Cleanup(func() {
 		_ = r.Command(context.Background(), io.Discard, nil, "cluster", "stop", r.cluster) // else the lab ends the guest
-		r.check(unix.Unmount(dir, unix.MNT_DETACH))
 	})
 	return dir
 }

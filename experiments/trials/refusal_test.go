@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"fermata/experiments/labrun"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/protocol/fault"
 )
 
@@ -257,20 +258,8 @@ func flip(t *testing.T, path string) {
 func TestOperator_DiskFull(t *testing.T) {
 	r := newRig(t, 2)
 	repo := filepath.Join(r.Dir, "small")
-	if err := os.Mkdir(repo, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("tmpfs", repo, "tmpfs", 0, "size=1g"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := r.End(); err != nil {
-			t.Error(err)
-		}
-		if err := syscall.Unmount(repo, 0); err != nil {
-			t.Error(err)
-		}
-	})
+	mounttest.Mount(t, "tmpfs", repo, "size=1g")
+	t.Cleanup(func() { r.check(r.End()) })
 	r.Args = []string{"--repository", filepath.Join(repo, "repository")}
 	r.start()
 	r.bring()

@@ -128,11 +128,17 @@ func (r *rig) armProcess(pid, plan string) {
 	}
 }
 
-func (r *rig) start() {
+// check ends the trial if err is not nil.
+func (r *rig) check(err error) {
 	r.Helper()
-	if err := r.Start(r.Context()); err != nil {
+	if err != nil {
 		r.Fatal(err)
 	}
+}
+
+func (r *rig) start() {
+	r.Helper()
+	r.check(r.Start(r.Context()))
 }
 
 // spec writes the cluster's specification and returns its path. change edits the text, and may be

@@ -47,13 +47,6 @@ func newScribeRig(r *rig, repository string) *scribeRig {
 	return &scribeRig{rig: r, repository: repository, bases: map[string][]byte{}, want: contents{}, got: contents{}}
 }
 
-func (r *scribeRig) check(err error) {
-	r.Helper()
-	if err != nil {
-		r.Fatal(err)
-	}
-}
-
 // addBased adds a virtio-blk disk. Its base image is not zero, so a lost discard shows. mkfs is an
 // optional command that formats it.
 func (r *scribeRig) addBased(name string, mib int, mkfs ...string) {

@@ -8,13 +8,12 @@ import (
 	"syscall"
 	"testing"
 
-	"golang.org/x/sys/unix"
-
 	"fermata/imageio/catalog"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/prune"
 	. "fermata/imageio/repository"
+	"fermata/imageio/vfs/mounttest"
 	"fermata/protocol/mustrun"
 )
 
@@ -24,14 +23,7 @@ func fullDisk(t *testing.T) (r *Repository, fill func()) {
 	t.Helper()
 	mustrun.Need(t, mustrun.FUSE) // includes root, who may mount
 	dir := t.TempDir()
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=12m"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-			t.Error(err)
-		}
-	})
+	mounttest.Mount(t, "tmpfs", dir, "size=12m")
 	r = mustCreate(t, realConfig(filepath.Join(dir, "repository")))
 	if err := r.KeepReserve(t.Context()); err != nil {
 		t.Fatal(err)

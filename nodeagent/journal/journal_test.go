@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/vfs/mounttest"
 	"fermata/protocol/mustrun"
 )
 
@@ -117,14 +118,7 @@ func TestPutDigest_InAFullTable(t *testing.T) {
 func TestJournal_HasItsRoom(t *testing.T) {
 	mustrun.Need(t, mustrun.NetNS) // mounting takes root, too
 	dir := t.TempDir()
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=16m"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, 0); err != nil {
-			t.Error(err)
-		}
-	})
+	mounttest.Mount(t, "tmpfs", dir, "size=16m")
 	j, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)

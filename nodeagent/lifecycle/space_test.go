@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/vfs/mounttest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -18,14 +19,7 @@ import (
 func TestSpace_HugePagesCountInFull(t *testing.T) {
 	mustrun.Need(t, mustrun.HugePages)
 	k, dir := keeperOf(t), t.TempDir()
-	if err := unix.Mount("hugetlbfs", dir, "hugetlbfs", 0, "pagesize=2M,size=4M"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := unix.Unmount(dir, 0); err != nil {
-			t.Error(err)
-		}
-	})
+	mounttest.Mount(t, "hugetlbfs", dir, "pagesize=2M,size=4M")
 	k.Host.MemoryDir = dir
 	if err := os.Mkdir(k.Host.GuestsDir(), 0o700); err != nil {
 		t.Fatal(err)

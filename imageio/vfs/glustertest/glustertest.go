@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/imageio/vfs/mounttest"
 )
 
 // host is the address of all servers, inside the namespace. GlusterFS refuses
@@ -128,15 +130,7 @@ func (v *Volume) KillBrick(i int) error {
 func (v *Volume) Close() error {
 	var errs []error
 	if mounted(v.point) {
-		// A child of this process has copies of its open files between fork and exec.
-		var err error
-		_ = await("the unmount", func() bool { // err says more
-			err = unix.Unmount(v.point, 0)
-			return !errors.Is(err, unix.EBUSY)
-		})
-		if err != nil {
-			errs = append(errs, fmt.Errorf("unmount: %w", err), unix.Unmount(v.point, unix.MNT_DETACH))
-		}
+		errs = append(errs, mounttest.Unmount(v.point))
 	}
 	if v.daemon != nil {
 		_, _ = v.gluster("volume", "stop", "v", "force") // also ends the bricks; it fails if there are none
