@@ -126,7 +126,8 @@ func (x *experiment) measureLoaded(ctx context.Context, r *row, g labrun.DiskGue
 
 // measure lets the guest read and write its first disk for as long as meanwhile runs.
 func (l *load) measure(ctx context.Context, g labrun.DiskGuest, diskMiB int, meanwhile func() error) error {
-	start := fmt.Sprintf("[ -p /run/churn ] || mkfifo /run/churn; churn mix /dev/vda %d >/run/churn & exec 3</run/churn; read -r _ <&3", diskMiB)
+	// The previous load may still have the pipe open. If it ended now, read would find the end of the file.
+	start := fmt.Sprintf("wait; [ -p /run/churn ] || mkfifo /run/churn; churn mix /dev/vda %d >/run/churn & exec 3</run/churn; read -r _ <&3", diskMiB)
 	if _, err := g.Run(ctx, start); err != nil {
 		return err
 	}
