@@ -16,6 +16,10 @@ import (
 	"fermata/protocol/mustrun"
 )
 
+// lightWriter rewrites its memory twice a second, so its writes coincide with every capture. It leaves the
+// processors to the agents.
+var lightWriter = guests.Writer{MiB: 6, Rate: 12}
+
 // newLiveRig returns a rig with failpoints, whose guests rewrite and check their memory, and their
 // disks if they have any.
 func newLiveRig(t *testing.T, writer guests.Writer, args ...string) *rig {
@@ -83,7 +87,7 @@ func (r *rig) tried() (committed bool) {
 // makes storing fail or take long. The guests must keep running, the checkpoint must be complete or
 // absent, and the next one must succeed.
 func TestLive_FaultAtEveryStep(t *testing.T) {
-	r := newLiveRig(t, guests.Writer{MiB: 24, Rate: 40})
+	r := newLiveRig(t, lightWriter)
 	r.addDisks(baseRecords)
 	r.start()
 	r.bring()
@@ -137,7 +141,7 @@ func TestLive_FaultAtEveryStep(t *testing.T) {
 // TestLive_AgentHangs stops an agent while its guest is paused, and while it stores the guest's
 // memory. The guest must run again without the agent.
 func TestLive_AgentHangs(t *testing.T) {
-	r := newLiveRig(t, guests.Writer{MiB: 24, Rate: 40})
+	r := newLiveRig(t, lightWriter)
 	r.start()
 	r.must(nil, "cluster", "create", "-f", r.spec(func(s string) string {
 		return s + "policies:\n  pause_budget: 500ms\n"

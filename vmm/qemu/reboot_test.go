@@ -27,7 +27,10 @@ import (
 // linuxMemory is enough for the guest image, and for OVMF.
 const linuxMemory = 160 << 20
 
-const linuxCmdline = "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off fermata.role=idle fermata.tick=200 unknown_nmi_panic"
+// linuxCmdline shortens the boot as guests.Console does, but a guest that panics does not reset itself.
+const linuxCmdline = "console=ttyS0 quiet no_timer_check cryptomgr.notests mitigations=off rodata=off " +
+	"initcall_blacklist=tracer_init_tracefs,trace_eval_init,slab_sysfs_init,ftrace_check_for_weak_functions " +
+	"fermata.role=idle fermata.tick=200 unknown_nmi_panic"
 
 func linuxImage(t *testing.T) (kernel, initrd string) {
 	t.Helper()
