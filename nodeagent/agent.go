@@ -36,6 +36,7 @@ import (
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/fencer"
+	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
@@ -321,4 +322,13 @@ func (a *Agent) leave(ctx context.Context) error {
 	}
 	wg.Wait()
 	return errors.Join(append(errs, a.wire.Close(ctx, destroy))...)
+}
+
+// EndHelpers ends the processes that outlive the agent of a state directory: the data plane and the disk filler.
+// Guests lose their networks and their lazy disks, so end them first.
+//
+// Preconditions: no agent uses the directory.
+func EndHelpers(ctx context.Context, stateDir string) error {
+	host := guest.Host{Config: guest.Config{StateDir: stateDir}}
+	return errors.Join(dataplane.NewClient(dataplane.Config{Dir: stateDir}).End(ctx), filler.Client{GuestsDir: host.GuestsDir()}.Kill(ctx))
 }

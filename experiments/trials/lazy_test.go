@@ -443,3 +443,17 @@ func TestLazyDisks(t *testing.T) {
 
 	waittest.Until(t, stepBudget, "the end of the hold", func() bool { _, err := os.Stat(hold); return errors.Is(err, os.ErrNotExist) })
 }
+
+// TestLab_EndsWhileAnAgentIsDead checks that the lab ends what only the agent would have ended: the guest, the data
+// plane and the filler.
+func TestLab_EndsWhileAnAgentIsDead(t *testing.T) {
+	r := newLazyRig(t)
+	r.must(nil, "cluster", "start", r.cluster, "--lazy-disks")
+	agent, err := r.AgentPID("n1")
+	r.check(err)
+	if r.filler() == 0 {
+		t.Fatal("no filler runs")
+	}
+	r.signal(agent, unix.SIGKILL)
+	r.check(r.CheckNothingLeft())
+}

@@ -84,7 +84,7 @@ func (c Client) Sync(ctx context.Context, s Settings) (map[string]Report, error)
 	if len(dirs) == 0 {
 		ctx, cancel := context.WithTimeout(ctx, idleBudget)
 		defer cancel()
-		_ = c.kill(ctx) // only a successor must wait for its end
+		_ = c.Kill(ctx) // only a successor must wait for its end
 		return nil, nil
 	}
 	reports, cause := c.call(ctx, s)
@@ -94,7 +94,7 @@ func (c Client) Sync(ctx context.Context, s Settings) (map[string]Report, error)
 	if !errors.Is(cause, fs.ErrNotExist) {
 		c.Log.Warn("replacing the disk filler", "reason", cause)
 	}
-	if err := c.kill(ctx); err != nil {
+	if err := c.Kill(ctx); err != nil {
 		return nil, err
 	}
 	if reports, err = c.start(ctx, s); err != nil {
@@ -151,8 +151,8 @@ func (c Client) start(ctx context.Context, s Settings) (reports map[string]Repor
 	return reports, err
 }
 
-// kill kills the process, if there is one, and waits until it can no longer write to any file.
-func (c Client) kill(ctx context.Context) error {
+// Kill kills the process, if there is one, and waits until it can no longer write to any file.
+func (c Client) Kill(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callBudget)
 	defer cancel()
 	err := wait.Until(ctx, processPoll, func() (bool, error) {

@@ -27,6 +27,7 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
+	"fermata/nodeagent"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/vmm/qemu"
@@ -209,7 +210,7 @@ func (l *lab) endEarlier() error {
 	return errors.Join(errs...)
 }
 
-// cleanUp ends the guests whose agent was not there to do it, because it was just being started
+// cleanUp ends the guests and helpers whose agent was not there to do it, because it was just being started
 // again, and removes the lab's files outside its directory. No agent may be running.
 func (l *lab) cleanUp() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopBudget)
@@ -221,10 +222,14 @@ func (l *lab) cleanUp() error {
 	if ended > 0 {
 		l.cfg.Logger.Warn("ended guests that had no agent", "guests", ended)
 	}
-	if err := os.RemoveAll(l.layout.memory()); err != nil {
-		return fmt.Errorf("remove guest memory: %w", err)
+	var errs []error
+	for i := range l.cfg.Nodes {
+		errs = append(errs, nodeagent.EndHelpers(ctx, l.layout.state(nodeName(i))))
 	}
-	return nil
+	if err := os.RemoveAll(l.layout.memory()); err != nil {
+		errs = append(errs, fmt.Errorf("remove guest memory: %w", err))
+	}
+	return errors.Join(errs...)
 }
 
 // prepare creates the certificates, directories and the repository, unless they exist.
@@ -314,7 +319,7 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		bridges[b] = b
 	}
 	err := writeSettings(config, agentSettings{
-		Name: name, StateDir: filepath.Join(dir, "state"), MemoryDir: filepath.Join(l.layout.memory(), name),
+		Name: name, StateDir: l.layout.state(name), MemoryDir: filepath.Join(l.layout.memory(), name),
 		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Listen: address(n.addr, portAgent), FabricListen: address(n.addr, portFabric),
 		Coordinators: l.coordinatorAddresses(),
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),

@@ -46,6 +46,8 @@ func (l layout) repositoryKey() string { return filepath.Join(l.dir, "repository
 // node returns the directory of a node.
 func (l layout) node(name string) string { return filepath.Join(l.dir, "nodes", name) }
 
+func (l layout) state(node string) string { return filepath.Join(l.node(node), "state") }
+
 // coordinator returns the directory of coordinator i, counted from 0, and socket the path at which it listens.
 func (l layout) coordinator(i int) string {
 	if i == 0 {
