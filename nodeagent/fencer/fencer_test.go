@@ -39,16 +39,20 @@ func newGuest(t *testing.T, adopted bool) guest {
 	return guest{t, fencer.Guest{ID: id, Adopted: adopted}}
 }
 
-// await waits until the process has a state of proc_pid_stat(5).
-func (g guest) await(state string) {
-	g.t.Helper()
-	waittest.Until(g.t, 20*time.Second, "the process has the state "+state, func() bool {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", g.PID))
-		return err == nil && strings.Contains(string(stat), ") "+state)
-	})
+// state returns the state of the process as in proc_pid_stat(5), or "" if it does not exist.
+func (g guest) state() string {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", g.PID)) // empty after an error
+	_, rest, _ := strings.Cut(string(stat), ") ")
+	state, _, _ := strings.Cut(rest, " ")
+	return state
 }
 
-const runs, stopped, ended = "S", "T", "Z"
+func (g guest) await(state string) {
+	g.t.Helper()
+	waittest.Until(g.t, 20*time.Second, "the process has the state "+state, func() bool { return g.state() == state })
+}
+
+const runs, stopped = "S", "T"
 
 func start(t *testing.T) *fencer.Fencer {
 	f := fencer.New(hclog.NewNullLogger())
@@ -99,7 +103,11 @@ func TestEnd_KillsGuestsAfterTheirIsolation(t *testing.T) {
 		t.Error("the fencer is not needed while its guest exists")
 	}
 	set(t, f, fencing.End, 0, 50*time.Millisecond, g)
-	g.await(ended)
+	// The process need not stay a zombie: it is a child of the fencer's process here, so the fencer may reap it.
+	waittest.Until(t, 20*time.Second, "the process to end", func() bool {
+		state := g.state()
+		return state == "Z" || state == ""
+	})
 	if f.Needed() {
 		t.Error("the fencer is needed without a guest")
 	}
