@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -223,7 +222,6 @@ func (w *writer) protected() (*FD, *served) {
 	s := &served{faults: make(chan Fault, 1024), end: make(chan error, 1)}
 	go func() {
 		s.end <- u.Serve(func(faults []Fault) {
-			s.count.Add(int64(len(faults)))
 			for _, f := range faults {
 				s.faults <- f
 			}
@@ -240,7 +238,6 @@ func (w *writer) protected() (*FD, *served) {
 type served struct {
 	faults chan Fault
 	end    chan error
-	count  atomic.Int64
 }
 
 func (s *served) next(t testing.TB) Fault {

@@ -28,13 +28,20 @@ func TestFD_AWriteWaitsForUnprotect(t *testing.T) {
 			t.Fatal(err)
 		}
 		u, s := w.protected()
+		var last Fault
+		expect := func(page int) {
+			f := s.next(t)
+			for f.Addr == last.Addr { // a signal makes a waiting thread fault again
+				f = s.next(t)
+			}
+			if last = f; f.Addr != w.at(page).Addr {
+				t.Fatalf("fault at %#x, want %#x", f.Addr, w.at(page).Addr)
+			}
+		}
 		for _, page := range []int{3, 100} { // an existing page and a hole
 			before := w.holds(page)
 			w.write(verb, page, 42)
-			f := s.next(t)
-			if f.Addr != w.at(page).Addr {
-				t.Fatalf("fault at %#x, want %#x", f.Addr, w.at(page).Addr)
-			}
+			expect(page)
 			if got := w.holds(page); got != before {
 				t.Fatalf("page %d holds %d while its writer waits, want %d", page, got, before)
 			}
@@ -53,14 +60,14 @@ func TestFD_AWriteWaitsForUnprotect(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.write(verb, 3, 44)
-		s.next(t)
+		expect(3)
+		if got := w.holds(3); got != 43 {
+			t.Errorf("page 3 holds %d while its writer waits, want 43", got)
+		}
 		if err := u.Unprotect(Range{w.addr, fileBytes}); err != nil {
 			t.Fatal(err)
 		}
 		w.line()
-		if n := s.count.Load(); n != 3 {
-			t.Errorf("%d faults, want 3", n)
-		}
 	}
 }
 
