@@ -172,7 +172,7 @@ func (r *report) writeTable(w io.Writer) {
 		row("%s\t\t\t%.1f ms\t%.0f ms\t%.0f ms\t%s\t%s\t%s\t%s\t%d", c.ID, c.SkewMS, c.ResumedMS, c.DurableMS,
 			mib(c.RawBytes), mib(c.NonZeroBytes), mib(c.NewBytes), mib(c.StoredBytes), c.FramesRecorded)
 		for _, g := range r.Guests {
-			row("\t%s\t%.1f ms", g.Name, c.PauseMS[g.Name])
+			row("\t%s\t%.1f ms\t\t\t\t\t\t\t\t", g.Name, c.PauseMS[g.Name]) // a shorter row would end the columns
 		}
 	}
 	row("\nRESTART\tfrom %s\tguests running after %.0f ms\tfirst heartbeats after %.0f ms\t%d frames injected", r.RestartFrom, r.RestartMS, r.FirstReplyMS, r.FramesInjected)
