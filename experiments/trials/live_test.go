@@ -16,8 +16,8 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// lightWriter rewrites its memory twice a second, so its writes coincide with every capture. It leaves the
-// processors to the agents.
+// lightWriter rewrites 6 MiB twice a second, which leaves the processors to the agents. It is for tests of
+// failures; a short capture may see none of its writes.
 var lightWriter = guests.Writer{MiB: 6, Rate: 12}
 
 // newLiveRig returns a rig with failpoints, whose guests rewrite and check their memory, and their

@@ -68,6 +68,16 @@ func TestFD_AWriteWaitsForUnprotect(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.line()
+		// Faults arrive in order, so a further one of the writes above would come before this one.
+		if err := u.Protect(w.at(5)); err != nil {
+			t.Fatal(err)
+		}
+		w.write(verb, 5, 45)
+		expect(5)
+		if err := u.Unprotect(w.at(5)); err != nil {
+			t.Fatal(err)
+		}
+		w.line()
 	}
 }
 
