@@ -95,10 +95,7 @@ func measure(ctx context.Context, o options, l load, r *row) (err error) {
 
 // checkpoint rests, takes a live checkpoint with these flags, and adds its cost to c.
 func (t *trial) checkpoint(ctx context.Context, c *cost, flags ...string) error {
-	if err := wait.For(ctx, rest+rand.N(rest)); err != nil {
-		return err
-	}
-	before, err := labrun.CPUTime(t.pids)
+	resting, err := t.meter(func() error { return wait.For(ctx, rest+rand.N(rest)) })
 	if err != nil {
 		return err
 	}
@@ -107,14 +104,32 @@ func (t *trial) checkpoint(ctx context.Context, c *cost, flags ...string) error 
 		MaxPauseMS float64 `json:"max_pause_ms"`
 	}
 	args := append([]string{"checkpoint", name, "--mode", "live", "-o", "json"}, flags...)
-	if err := t.lab.Command(ctx, io.Discard, &report, args...); err != nil {
+	busy, err := t.meter(func() error { return t.lab.Command(ctx, io.Discard, &report, args...) })
+	if err != nil {
 		return err
 	}
-	after, err := labrun.CPUTime(t.pids)
 	c.DurableMS = append(c.DurableMS, report.DurableMS)
-	c.CPUMS = append(c.CPUMS, result.Milliseconds(after-before))
+	c.CPUMS = append(c.CPUMS, busy.cpuMS)
+	c.AddedMS = append(c.AddedMS, busy.cpuMS-resting.cpuMS*busy.wallMS/resting.wallMS)
 	t.pauseMS = max(t.pauseMS, report.MaxPauseMS)
-	return err
+	return nil
+}
+
+// usage is the processor time of daemons and guests during some time.
+type usage struct{ cpuMS, wallMS float64 }
+
+// meter returns the usage while do runs.
+func (t *trial) meter(do func() error) (usage, error) {
+	begun := time.Now()
+	before, err := labrun.CPUTime(t.pids)
+	if err != nil {
+		return usage{}, err
+	}
+	if err := do(); err != nil {
+		return usage{}, err
+	}
+	after, err := labrun.CPUTime(t.pids)
+	return usage{result.Milliseconds(after - before), result.Milliseconds(time.Since(begun))}, err
 }
 
 // longestStall returns the longest time between two datagrams of any stream so far, minus the usual

@@ -58,6 +58,8 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 type cost struct {
 	DurableMS result.Sample `json:"durable_ms"`
 	CPUMS     result.Sample `json:"cpu_ms"` // of daemons and guests, from the command until durable
+	// AddedMS is CPUMS minus what they use in as much time without a checkpoint, measured just before it.
+	AddedMS result.Sample `json:"added_cpu_ms"`
 }
 
 // row holds the measurements of one load, with pacing or without.
@@ -131,8 +133,10 @@ func columns() []result.Column[row] {
 		{Name: "PACED", Cell: func(r row) string { return strconv.FormatBool(r.Paced) }},
 		{Name: "FULL ms", Cell: func(r row) string { return r.Full.DurableMS.String() }},
 		{Name: "CPU ms", Cell: func(r row) string { return r.Full.CPUMS.String() }},
+		{Name: "ADDED ms", Cell: func(r row) string { return r.Full.AddedMS.String() }},
 		{Name: "INCREMENTAL ms", Cell: func(r row) string { return r.Incremental.DurableMS.String() }},
 		{Name: "CPU ms", Cell: func(r row) string { return r.Incremental.CPUMS.String() }},
+		{Name: "ADDED ms", Cell: func(r row) string { return r.Incremental.AddedMS.String() }},
 		{Name: "PAUSE ms", Cell: func(r row) string { return r.PauseMS.String() }},
 		{Name: "STALL ms", Cell: func(r row) string { return r.StallMS.String() }},
 		{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.Full.DurableMS)) }},

@@ -26,7 +26,9 @@ func TestRun_Quick(t *testing.T) {
 
 // TestGoals checks the ratios, and that a stall is compared with the pause of its own lab.
 func TestGoals(t *testing.T) {
-	of := func(durable, cpu float64) cost { return cost{result.Sample{durable}, result.Sample{cpu}} }
+	of := func(durable, cpu float64) cost {
+		return cost{DurableMS: result.Sample{durable}, CPUMS: result.Sample{cpu}}
+	}
 	paced := row{Full: of(300, 110), Incremental: of(15, 13), PauseMS: result.Sample{40, 10}, StallMS: result.Sample{80, 70}}
 	var got []float64
 	var met []bool
