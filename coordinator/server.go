@@ -114,14 +114,14 @@ func (s *operatorServer) GetCluster(ctx context.Context, req *api.GetClusterRequ
 }
 
 func (s *operatorServer) StartCluster(req *api.StartClusterRequest, stream grpc.ServerStreamingServer[api.Event]) error {
-	if err := errors.Join(store.CheckName("cluster", req.GetName()), checkRestriction(req.GetOn(), nil)); err != nil {
+	if err := errors.Join(store.CheckName("cluster", req.GetName()), checkRestriction(req.GetOn(), nil), checkRequestID(req.GetRequestId())); err != nil {
 		return err
 	}
 	return ledEvents(stream, s.c, req, (*operation.Runner).Start)
 }
 
 func (s *operatorServer) StopCluster(req *api.StopClusterRequest, stream grpc.ServerStreamingServer[api.Event]) error {
-	if err := store.CheckName("cluster", req.GetName()); err != nil {
+	if err := errors.Join(store.CheckName("cluster", req.GetName()), checkRequestID(req.GetRequestId())); err != nil {
 		return err
 	}
 	return ledEvents(stream, s.c, req, (*operation.Runner).Stop)
@@ -232,7 +232,7 @@ func (s *operatorServer) DeleteCheckpoint(ctx context.Context, req *api.DeleteCh
 }
 
 func (s *operatorServer) Restart(req *api.RestartRequest, stream grpc.ServerStreamingServer[api.Event]) error {
-	if err := errors.Join(store.CheckName("cluster", req.GetCluster()), checkRestriction(req.GetOn(), req.GetNodes())); err != nil {
+	if err := errors.Join(store.CheckName("cluster", req.GetCluster()), checkRestriction(req.GetOn(), req.GetNodes()), checkRequestID(req.GetRequestId())); err != nil {
 		return err
 	}
 	return ledEvents(stream, s.c, req, (*operation.Runner).Restart)

@@ -14,6 +14,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/rounds"
+	"fermata/coordinator/roundstore"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
@@ -53,7 +54,7 @@ func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p P
 			return nil, err
 		}
 	}
-	return r.do(ctx, store.Checkpoint, req.GetCluster(), checkpointID(req), r.checkpointing(req, p))
+	return r.do(ctx, store.Checkpoint, req.GetCluster(), operationID(store.Checkpoint, req.GetRequestId()), r.checkpointing(req, p))
 }
 
 // BeginCheckpoint returns as soon as a checkpoint has begun, which then continues while the term lasts.
@@ -81,18 +82,10 @@ func (r *Runner) BeginCheckpoint(ctx context.Context, req *api.CheckpointRequest
 		if err != nil {
 			return nil, err
 		}
-		return r.History.Operation(ctx, checkpointID(req), false)
+		return r.History.Operation(ctx, operationID(store.Checkpoint, req.GetRequestId()), false)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-}
-
-// checkpointID returns the ID of the operation for a request, or an empty string if the request has no ID.
-func checkpointID(req *api.CheckpointRequest) string {
-	if req.GetRequestId() == "" {
-		return ""
-	}
-	return history.Checkpoint + "-" + req.GetRequestId()
 }
 
 func (r *Runner) checkpointing(req *api.CheckpointRequest, p Progress) *checkpoint {
@@ -153,7 +146,7 @@ func (c *checkpoint) earlier(ctx context.Context) (*api.Checkpoint, error) {
 	if c.req.GetRequestId() == "" {
 		return nil, nil
 	}
-	if err := c.settleBefore(ctx, c.req.GetCluster()); err != nil {
+	if err := c.records.SettleBefore(ctx, c.req.GetCluster()); err != nil {
 		return nil, err
 	}
 	return c.Archive.OfRequest(ctx, c.req.GetCluster(), c.req.GetRequestId())
@@ -180,7 +173,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 		return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: c.first}}, nil
 	}
 	name := c.cluster.Name
-	if err := c.settleBefore(ctx, name); err != nil {
+	if err := c.records.SettleBefore(ctx, name); err != nil {
 		return nil, err
 	}
 	if err := c.Archive.Own(ctx); err != nil {
@@ -210,7 +203,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 		Options:    c.options,
 		Lost:       c.Nodes.Lost,
 		CheckImage: func(image *api.NodeImage) error { return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode())) },
-		Store:      c.roundStore(op, c.taken),
+		Store:      c.records.Of(op, c.taken),
 		Outcome:    outcome,
 		Progress:   c.progress,
 	})
@@ -238,18 +231,18 @@ func (c *checkpoint) recover(ctx context.Context) error {
 		// one.
 		return c.Term.End(op.Cluster, op.ID, nil)
 	}
-	rec, err := decodeRound(op)
+	rec, err := roundstore.Decode(op)
 	if err != nil {
 		return err
 	}
-	members, err := c.roundMembers(ctx, rec)
+	members, err := c.records.Members(ctx, rec)
 	if err != nil {
 		return err
 	}
 	outcome, err := c.Rounds.Recover(ctx, rec, rounds.Job{
 		Round: rec.Round, Fence: c.Term.Fence().API(), Members: members, Options: rec.Options,
 		CheckImage: func(*api.NodeImage) error { return fault.New(fault.Internal, "a recovered round persists nothing") },
-		Store:      c.roundStore(op.ID, func(k store.Checkpoints) store.Checkpoints { return k.Taken(op.Started, k.Cost) }),
+		Store:      c.records.Of(op.ID, func(k store.Checkpoints) store.Checkpoints { return k.Taken(op.Started, k.Cost) }),
 		Outcome:    c.Archive.Closing(rec.Round),
 		Progress:   quiet,
 	})
@@ -262,25 +255,6 @@ func (c *checkpoint) recover(ctx context.Context) error {
 	}
 	c.Logger.Info("round recovered", "cluster", op.Cluster, "epoch", op.Epoch, "outcome", outcome)
 	return nil
-}
-
-// roundMembers returns the nodes of a round as recorded in the store.
-func (r *Runner) roundMembers(ctx context.Context, rec round.Record) ([]deploy.Node, error) {
-	infos, err := r.Store.Nodes(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("list nodes: %w", err)
-	}
-	var members []deploy.Node
-	for _, m := range rec.Members {
-		member := deploy.Node{Name: string(m)}
-		for _, info := range infos {
-			if info.GetName() == member.Name {
-				member = deploy.NodeOf(info)
-			}
-		}
-		members = append(members, member)
-	}
-	return members, nil
 }
 
 // CancelCheckpoint aborts the checkpoint that is being taken of a cluster, if that is still

@@ -316,7 +316,10 @@ func (r *raising) advance(ctx context.Context, phase []byte) error {
 }
 
 func (r *raising) intent(tg target) ([]byte, error) {
-	request, err := protojson.Marshal(r.request)
+	// The ID of the operation contains that of the request, and a successor of an earlier version would refuse the field.
+	stored := proto.Clone(r.request).ProtoReflect()
+	stored.Clear(stored.Descriptor().Fields().ByName("request_id"))
+	request, err := protojson.Marshal(stored.Interface())
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the request")
 	}
@@ -437,6 +440,7 @@ func (r *raising) succeed() error {
 	}
 	return r.Term.End(r.cluster, r.op, func(c *store.Cluster) error {
 		c.Raised(r.automatic, r.Clock.Now())
+		c.Completed = c.Completed.With(store.Completion{ID: r.op, Checkpoint: c.Lineage.Origin})
 		return settle(api.ClusterState_CLUSTER_STATE_RUNNING, "")(c)
 	})
 }

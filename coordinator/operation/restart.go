@@ -54,16 +54,28 @@ func (r *Runner) Restart(ctx context.Context, req *api.RestartRequest, p Progres
 	if req.GetDryRun() {
 		return o.rehearse(ctx)
 	}
-	if !req.GetRollback() && r.Term.Claimed(o.cluster) != "" {
-		// Perhaps by an automatic checkpoint, which must not give way to a command that is refused.
-		if o.seen, err = r.Nodes.Inventory(ctx); err != nil {
-			return nil, err
-		}
-		if err := o.checkIdle(ctx); err != nil {
-			return nil, err
-		}
+	return r.doOnce(ctx, store.Restart, o.cluster, req.GetRequestId(), o)
+}
+
+func (r *restart) screen(ctx context.Context) (err error) {
+	if r.req.GetRollback() || r.Term.Claimed(r.cluster) == "" {
+		return nil
 	}
-	return r.do(ctx, store.Restart, o.cluster, "", o)
+	if r.seen, err = r.Nodes.Inventory(ctx); err != nil {
+		return err
+	}
+	return r.checkIdle(ctx)
+}
+
+// answer reports the checkpoint and the present placement. The rest of the first report was not stored.
+func (r *restart) answer(_ context.Context, c store.Cluster, done store.Completion) (*api.Event, error) {
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return nil, err
+	}
+	report := r.report(&source{spec: s, target: target{Layout: assign.Layout{Where: c.Assignments}, checkpoint: done.Checkpoint}})
+	report.Warnings = []string{"the restart succeeded, but its report was lost; see fermata operations show " + done.ID}
+	return &api.Event{Result: &api.Event_Restart{Restart: report}}, nil
 }
 
 // Move ends the guests of a cluster and places them anew, from its newest checkpoint. It uses none that is
@@ -182,7 +194,7 @@ func (r *restart) epochs(ctx context.Context) ([]uint64, error) {
 		return []uint64{r.from}, nil
 	}
 	// Settle earlier rounds first, so that the newest checkpoint cannot change afterwards.
-	if err := r.settle(ctx, r.cluster); err != nil {
+	if err := r.records.Settle(ctx, r.cluster); err != nil {
 		r.Logger.Warn("restarting although the outcome of an earlier round is not settled", "cluster", r.cluster, "error", err)
 	}
 	all, err := r.Archive.Epochs(ctx, r.cluster)

@@ -22,6 +22,7 @@ import (
 	"fermata/coordinator/hold"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/rounds"
+	"fermata/coordinator/roundstore"
 	"fermata/coordinator/site"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -63,12 +64,13 @@ type Config struct {
 type Runner struct {
 	Config // immutable
 
-	aside chan struct{} // buffered 1; receives a value when a round was set aside
+	records *roundstore.Records // immutable
 }
 
 // New returns the runner for a term. Call Adopt before any other method.
 func New(cfg Config) *Runner {
-	return &Runner{Config: cfg, aside: make(chan struct{}, 1)}
+	records := roundstore.New(roundstore.Config{Term: cfg.Term, Store: cfg.Store, Rounds: cfg.Rounds, Archive: cfg.Archive, Logger: cfg.Logger})
+	return &Runner{Config: cfg, records: records}
 }
 
 func (r *Runner) holds() hold.Holds {
@@ -190,7 +192,7 @@ func (r *Runner) Adopt(ctx context.Context) error {
 		}
 		r.recoverInBackground(op, end)
 	}
-	r.settleInBackground()
+	r.records.SettleInBackground()
 	return nil
 }
 

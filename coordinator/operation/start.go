@@ -91,15 +91,7 @@ type start struct {
 
 // Start boots every guest of a cluster afresh.
 func (r *Runner) Start(ctx context.Context, req *api.StartClusterRequest, p Progress) (*api.Event, error) {
-	// Do not claim a running cluster, because its automatic checkpoint would give way in vain.
-	c, err := r.Store.Cluster(ctx, req.GetName())
-	if err == nil {
-		err = r.refuseStarted(ctx, c)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r.do(ctx, store.Start, req.GetName(), "", r.starting(req, p))
+	return r.doOnce(ctx, store.Start, req.GetName(), req.GetRequestId(), r.starting(req, p))
 }
 
 func (r *Runner) starting(req *api.StartClusterRequest, p Progress) *start {
@@ -117,6 +109,18 @@ func (r *Runner) reviveStart(rec store.Operation) (operation, error) {
 	s := r.starting(req, quiet)
 	s.resume(rec, in)
 	return s, nil
+}
+
+func (s *start) screen(ctx context.Context) error {
+	c, err := s.Store.Cluster(ctx, s.cluster)
+	if err != nil {
+		return err
+	}
+	return s.refuseStarted(ctx, c)
+}
+
+func (s *start) answer(ctx context.Context, _ store.Cluster, _ store.Completion) (*api.Event, error) {
+	return s.result(ctx, s.cluster)
 }
 
 func (s *start) plan(ctx context.Context) error { return s.failed(ctx, s.choose(ctx)) }

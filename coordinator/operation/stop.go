@@ -29,7 +29,13 @@ type stop struct {
 // Stop ends every guest of a cluster. Once it has begun, it continues even if the caller
 // disconnects, because a half-stopped cluster is useless.
 func (r *Runner) Stop(ctx context.Context, req *api.StopClusterRequest, p Progress) (*api.Event, error) {
-	return r.do(ctx, store.Stop, req.GetName(), "", &stop{Runner: r, name: req.GetName(), progress: p})
+	return r.doOnce(ctx, store.Stop, req.GetName(), req.GetRequestId(), &stop{Runner: r, name: req.GetName(), progress: p})
+}
+
+func (s *stop) screen(context.Context) error { return nil }
+
+func (s *stop) answer(ctx context.Context, _ store.Cluster, _ store.Completion) (*api.Event, error) {
+	return s.result(ctx, s.name)
 }
 
 func (s *stop) plan(ctx context.Context) (err error) {
@@ -65,7 +71,7 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorBeforeEnd)
 	}
-	if endErr := s.Term.End(s.name, id, settle(state, reason)); endErr != nil {
+	if endErr := s.Term.End(s.name, id, settleStop(id, state, reason)); endErr != nil {
 		return nil, errors.Join(err, endErr)
 	}
 	if err != nil {
@@ -94,7 +100,20 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 		state = api.ClusterState_CLUSTER_STATE_BROKEN
 		reason = fmt.Sprintf("%s was interrupted%s; ending the guests failed: %s", op.Kind, why, err)
 	}
+	if op.Kind == store.Stop {
+		return r.Term.End(op.Cluster, op.ID, settleStop(op.ID, state, reason))
+	}
 	return r.Term.End(op.Cluster, op.ID, settle(state, reason))
+}
+
+// settleStop is settle for the stop with this ID. If that has succeeded, the record notes it.
+func settleStop(id string, state api.ClusterState, reason string) func(*store.Cluster) error {
+	return func(c *store.Cluster) error {
+		if state == api.ClusterState_CLUSTER_STATE_STOPPED {
+			c.Completed = c.Completed.With(store.Completion{ID: id})
+		}
+		return settle(state, reason)(c)
+	}
 }
 
 // endGuests ends the guests of a cluster on the nodes in its record and on every other live

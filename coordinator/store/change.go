@@ -10,6 +10,7 @@ import (
 func (c Cluster) Clone() Cluster {
 	c.Spec = bytes.Clone(c.Spec)
 	c.Assignments = maps.Clone(c.Assignments)
+	c.Completed = slices.Clone(c.Completed)
 	return c
 }
 

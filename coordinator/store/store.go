@@ -70,6 +70,7 @@ type Cluster struct {
 	Recovery    Recovery
 	Reliability Reliability
 	Job         Job
+	Completed   Completions
 }
 
 // Kind is the kind of an operation.

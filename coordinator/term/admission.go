@@ -98,6 +98,22 @@ func (a *admission) Claimed(cluster string) string {
 	return ""
 }
 
+// Await waits until the operation with this ID has ended, if it holds the cluster. An empty ID never matches.
+func (a *admission) Await(ctx context.Context, cluster, id string) error {
+	a.mu.Lock()
+	holder := a.running[cluster]
+	a.mu.Unlock()
+	if holder == nil || id == "" || holder.ID != id {
+		return nil
+	}
+	select {
+	case <-holder.ended:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
 // UsePacks prevents deletions until end is called. On error (Busy) a deletion is in
 // progress.
 func (a *admission) UsePacks(ctx context.Context, w Work) (end func(), err error) {

@@ -993,10 +993,15 @@ func (x *GetClusterRequest) GetName() string {
 }
 
 type StartClusterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	On            map[string]string      `protobuf:"bytes,2,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // guest -> node, overrides the placement
-	Disks         DiskLoading            `protobuf:"varint,3,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	On    map[string]string      `protobuf:"bytes,2,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // guest -> node, overrides the placement
+	Disks DiskLoading            `protobuf:"varint,3,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	// request_id identifies the request, and has the form of CheckpointRequest.request_id. A repeated
+	// request waits for the first one. If that has succeeded, the repeated one changes nothing, provided
+	// that the first is among the last eight starts, stops and restarts of the cluster. If the first
+	// has failed, the repeated one tries again.
+	RequestId     string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1052,9 +1057,17 @@ func (x *StartClusterRequest) GetDisks() DiskLoading {
 	return DiskLoading_DISK_LOADING_AUTO
 }
 
+func (x *StartClusterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type StopClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	RequestId     string                 `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // see StartClusterRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1092,6 +1105,13 @@ func (*StopClusterRequest) Descriptor() ([]byte, []int) {
 func (x *StopClusterRequest) GetName() string {
 	if x != nil {
 		return x.Name
+	}
+	return ""
+}
+
+func (x *StopClusterRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
 	}
 	return ""
 }
@@ -2174,7 +2194,8 @@ type RestartRequest struct {
 	Rollback      bool                   `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`                                                              // allow a running cluster, and end its guests first
 	StepClock     bool                   `protobuf:"varint,7,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`                                           // set the guests' clocks before they receive any frame
 	Disks         DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
-	ReadData      bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"` // the nodes read all data during their check, which also fills their page caches
+	ReadData      bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`    // the nodes read all data during their check, which also fills their page caches
+	RequestId     string                 `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // see StartClusterRequest; a dry run ignores it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2270,6 +2291,13 @@ func (x *RestartRequest) GetReadData() bool {
 		return x.ReadData
 	}
 	return false
+}
+
+func (x *RestartRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
 }
 
 type ListNodesRequest struct {
@@ -4891,7 +4919,7 @@ type RestartReport struct {
 	CheckpointId    string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"`
 	Plan            []*Assignment          `protobuf:"bytes,2,rep,name=plan,proto3" json:"plan,omitempty"`
 	DryRun          bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	RestartUs       uint64                 `protobuf:"varint,4,opt,name=restart_us,json=restartUs,proto3" json:"restart_us,omitempty"` // from the request until all guests ran
+	RestartUs       uint64                 `protobuf:"varint,4,opt,name=restart_us,json=restartUs,proto3" json:"restart_us,omitempty"` // from the request until all guests ran; 0 in the answer to a repeated request
 	FramesInjected  uint64                 `protobuf:"varint,5,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`
 	Skipped         []string               `protobuf:"bytes,6,rep,name=skipped,proto3" json:"skipped,omitempty"`                                          // newer checkpoints that were skipped because they are damaged, each with the reason
 	ClockStepped    bool                   `protobuf:"varint,7,opt,name=clock_stepped,json=clockStepped,proto3" json:"clock_stepped,omitempty"`           // the clocks of all guests were set, except those in clock_not_stepped
@@ -8236,16 +8264,20 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11ListClustersReply\x12/\n" +
 	"\bclusters\x18\x01 \x03(\v2\x13.fermata.v1.ClusterR\bclusters\"'\n" +
 	"\x11GetClusterRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xc8\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xe7\x01\n" +
 	"\x13StartClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\x02on\x18\x02 \x03(\v2'.fermata.v1.StartClusterRequest.OnEntryR\x02on\x12-\n" +
-	"\x05disks\x18\x03 \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x1a5\n" +
+	"\x05disks\x18\x03 \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"(\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"G\n" +
 	"\x12StopClusterRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"*\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"*\n" +
 	"\x14DeleteClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
 	"\x12DeleteClusterReply\"j\n" +
@@ -8321,7 +8353,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\x15DeleteCheckpointReply\x12\x1f\n" +
 	"\vfreed_bytes\x18\x01 \x01(\x04R\n" +
-	"freedBytes\"\xdf\x02\n" +
+	"freedBytes\"\xfe\x02\n" +
 	"\x0eRestartRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x122\n" +
@@ -8332,7 +8364,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"step_clock\x18\a \x01(\bR\tstepClock\x12-\n" +
 	"\x05disks\x18\b \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12\x1b\n" +
-	"\tread_data\x18\t \x01(\bR\breadData\x1a5\n" +
+	"\tread_data\x18\t \x01(\bR\breadData\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\n" +
+	" \x01(\tR\trequestId\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +

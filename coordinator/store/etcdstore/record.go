@@ -38,6 +38,7 @@ type clusterRecord struct {
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
 	Reliability store.Reliability  `json:"reliability,omitzero"`
 	Job         store.Job          `json:"job,omitzero"`
+	Completed   store.Completions  `json:"completed,omitempty"`
 }
 
 type checkpointsRecord struct {
@@ -103,7 +104,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 		Since:       c.Since,
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
-		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job,
+		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -134,7 +135,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 		Since:       r.Since,
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
-		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job,
+		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

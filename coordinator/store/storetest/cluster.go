@@ -89,6 +89,7 @@ func clusterChange(t *testing.T, e Environment) {
 		c.Recovery = store.Recovery{Attempts: 1, Tried: someTime, Phase: store.Pending, Failure: "lost", Noticed: someTime, Refused: someTime, Reason: "no room"}
 		c.Reliability = store.Reliability{Failures: 3, Uptime: time.Hour}
 		c.Job = store.Job{UID: 1000, ID: "7", Attempt: 5, After: 4, Ended: someTime, Void: true, Oldest: 3}
+		c.Completed = store.Completions{{ID: "stop-1"}, {ID: "restart-2", Checkpoint: 2}}
 	}
 	noError(t, e.Store.CreateCluster(ctx, f, demo("c")))
 	noError(t, e.Store.UpdateCluster(ctx, f, "c", func(c *store.Cluster) error {

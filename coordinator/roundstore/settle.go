@@ -1,4 +1,4 @@
-package operation
+package roundstore
 
 import (
 	"context"
@@ -17,14 +17,14 @@ import (
 // the repository does not accept their outcome.
 const settleEvery = 5 * time.Second
 
-// settleInBackground records the outcomes of rounds that were set aside in the repository,
+// SettleInBackground records the outcomes of rounds that were set aside in the repository,
 // until the term ends.
-func (r *Runner) settleInBackground() {
+func (r *Records) SettleInBackground() {
 	r.Term.Go(func() {
 		ctx := r.Term.Context()
 		var said string
 		for ctx.Err() == nil {
-			err := r.settle(ctx, "")
+			err := r.Settle(ctx, "")
 			switch {
 			case err == nil:
 				said = ""
@@ -46,16 +46,16 @@ func (r *Runner) settleInBackground() {
 }
 
 // noteAside wakes the goroutine that settles rounds.
-func (r *Runner) noteAside() {
+func (r *Records) noteAside() {
 	select {
 	case r.aside <- struct{}{}:
 	default:
 	}
 }
 
-// settle settles the rounds of a cluster that were set aside, or those of all clusters if
+// Settle settles the rounds of a cluster that were set aside, or those of all clusters if
 // cluster is empty. On error some rounds remain.
-func (r *Runner) settle(ctx context.Context, cluster string) error {
+func (r *Records) Settle(ctx context.Context, cluster string) error {
 	ops, err := r.Store.Unsettled(ctx)
 	if err != nil {
 		return fmt.Errorf("list rounds that are not settled: %w", err)
@@ -72,7 +72,7 @@ func (r *Runner) settle(ctx context.Context, cluster string) error {
 // settleRound records the abort of a round in the repository. If the outcome was unknown,
 // the answer of the repository decides it, and settleRound reports it to the nodes. A node
 // that misses the report frees its resources at its next round.
-func (r *Runner) settleRound(ctx context.Context, op store.Operation) error {
+func (r *Records) settleRound(ctx context.Context, op store.Operation) error {
 	var rec round.Record
 	if err := json.Unmarshal(op.Phase, &rec); err != nil {
 		return fault.Wrap(fault.Corrupt, err, "record of round %s@%d", op.Cluster, op.Epoch)
@@ -93,8 +93,8 @@ func (r *Runner) settleRound(ctx context.Context, op store.Operation) error {
 }
 
 // tellOutcome reports the outcome of a round to its nodes, once.
-func (r *Runner) tellOutcome(ctx context.Context, rec round.Record, outcome round.Outcome) {
-	members, err := r.roundMembers(ctx, rec)
+func (r *Records) tellOutcome(ctx context.Context, rec round.Record, outcome round.Outcome) {
+	members, err := r.Members(ctx, rec)
 	if err != nil {
 		r.Logger.Warn("cannot report the outcome of a round to its nodes", "cluster", rec.Round.Cluster, "epoch", uint64(rec.Round.Epoch), "error", err)
 		return
@@ -102,9 +102,9 @@ func (r *Runner) tellOutcome(ctx context.Context, rec round.Record, outcome roun
 	r.Rounds.Tell(ctx, rounds.Job{Round: rec.Round, Fence: r.Term.Fence().API(), Members: members}, outcome)
 }
 
-// settleBefore settles earlier rounds of a cluster before another operation begins.
-func (r *Runner) settleBefore(ctx context.Context, cluster string) error {
-	err := r.settle(ctx, cluster)
+// SettleBefore settles earlier rounds of a cluster before another operation begins.
+func (r *Records) SettleBefore(ctx context.Context, cluster string) error {
+	err := r.Settle(ctx, cluster)
 	if err == nil {
 		return nil
 	}
