@@ -242,11 +242,12 @@ func TestRequests_CarryTheFlags(t *testing.T) {
 			continue
 		}
 		asked := server.Requests()
-		if checkpoint, ok := asked[len(asked)-1].(*api.CheckpointRequest); ok {
-			if checkpoint.RequestId == "" {
+		last := asked[len(asked)-1].ProtoReflect()
+		if id := last.Descriptor().Fields().ByName("request_id"); id != nil {
+			if !last.Has(id) {
 				t.Errorf("%s: the request has no ID", c.args)
 			}
-			checkpoint.RequestId = "" // random, so it cannot be compared
+			last.Clear(id) // random, so it cannot be compared
 		}
 		if diff := cmp.Diff(c.want, asked[len(asked)-1], protocmp.Transform()); diff != "" {
 			t.Errorf("%s: (-want +got)\n%s", c.args, diff)

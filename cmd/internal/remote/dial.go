@@ -41,7 +41,7 @@ type Conn struct {
 	findNext func(context.Context) (*Conn, error)
 
 	mu    sync.Mutex
-	conns []*grpc.ClientConn // the connection, then those to later leaders that TakeCheckpoint has found; guarded by mu
+	conns []*grpc.ClientConn // the connection, then those to later leaders for repeated requests; guarded by mu
 }
 
 // Close ends the connection and every call on it. The caller must no longer receive from a

@@ -222,8 +222,8 @@ func (deaf) ListNodes(context.Context, *api.ListNodesRequest) (*api.ListNodesRep
 	return &api.ListNodesReply{}, nil
 }
 
-// TestDial_CoordinatorDiesDuringACommand: nobody knows whether the command took effect, and
-// the error says how to find out.
+// TestDial_CoordinatorDiesDuringACommand: if that also happens to the repeated request, nobody knows
+// whether the command took effect, and the error says how to find out.
 func TestDial_CoordinatorDiesDuringACommand(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -248,10 +248,12 @@ func TestDial_CoordinatorDiesDuringACommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := stream.Recv(); err != nil {
-		t.Fatal(err)
+	for range 2 {
+		if _, err := stream.Recv(); err != nil {
+			t.Fatal(err)
+		}
+		cut.sever()
 	}
-	cut.sever()
 	_, err = stream.Recv()
 	if fault.ClassOf(err) != fault.Unknown {
 		t.Errorf("%v of class %v, want unknown-outcome", err, fault.ClassOf(err))

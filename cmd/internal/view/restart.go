@@ -68,6 +68,8 @@ func (d Restart) WriteTable(w io.Writer) error {
 	head := fmt.Sprintf("restarted from %s in %s ms, %d frames injected", d.CheckpointID, render.Millis(d.RestartMS), d.FramesInjected)
 	if d.DryRun {
 		head = "would restart from " + d.CheckpointID
+	} else if d.RestartMS == 0 { // the answer to a repeated request
+		head = "restarted from " + d.CheckpointID
 	}
 	if _, err := fmt.Fprintln(w, head); err != nil {
 		return err
