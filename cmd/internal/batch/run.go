@@ -68,8 +68,8 @@ type runner struct {
 func (r *runner) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&r.request.Every, "interval", "", "`TIME` between checkpoints, auto or never")
-	f.BoolVar(&r.request.Fresh, "fresh", false, "give up the checkpoints, and boot the guests")
-	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do in the end")
+	f.BoolVar(&r.request.Fresh, "fresh", false, "discard the checkpoints, and boot the guests")
+	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do when time is up")
 	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
 	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
 	verb.Complete(c, "at-walltime", atWalltimeNames)

@@ -37,7 +37,7 @@ their writable disks.
 Checkpoint the cluster like any other. To restart it from a checkpoint, put the
 disks back with "fermata checkpoints disk export", start an identical QEMU on
 the same socket for each guest, with -S -incoming defer, and run
-"fermata restart". To give up the guests and leave them running, use
+"fermata restart". To take the guests out of Fermata and leave them running, use
 "fermata release".`,
 		Example: `  fermata adopt job42 a=node1:/run/job42/a.qmp b=node2:/run/job42/b.qmp
   fermata checkpoint job42

@@ -63,8 +63,8 @@ func newCordonCommand(o *operator) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "cordon NODE",
 		Short: "Place no more guests on a node",
-		Long: `Place no more guests on a node: not at a start, a restart or a recovery, and
-not on request. The guests that it has keep running.`,
+		Long: `Place no more guests on a node. Starts, restarts and recoveries avoid it, and
+--on cannot name it. The guests that it has keep running.`,
 		Example: `  fermata node cordon node1 --reason "fan is failing"`,
 	}
 	c.Flags().StringVar(&req.Reason, "reason", "", "`text` to show with the node")

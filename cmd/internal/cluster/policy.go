@@ -63,8 +63,8 @@ func (p *policyFlags) add(c *cobra.Command) {
 	flags.StringVar(&p.recovery.Mode, "recovery", "", "`mode`: auto, ask or never")
 	flags.StringSliceVar(&p.recovery.On, "recover-on", nil, "`kinds` of failures to recover from")
 	flags.Uint32Var(&p.recovery.Attempts, "attempts", 0, "give up after `N` recoveries in a row")
-	flags.StringVar(&p.recovery.BackOff, "back-off", "", "`time` before the second of them")
-	flags.StringVar(&p.recovery.ResetAfter, "reset-after", "", "`time` without a failure that ends a row")
+	flags.StringVar(&p.recovery.BackOff, "back-off", "", "`time` before the second recovery in a row")
+	flags.StringVar(&p.recovery.ResetAfter, "reset-after", "", "`time` after which recoveries are counted anew")
 	flags.StringVar(&p.recovery.Fence, "fence", "", "`policy`: isolate, end, off or auto")
 	var names []string
 	flags.VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })

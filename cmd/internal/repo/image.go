@@ -136,8 +136,8 @@ func newImageListCommand(o *operator) *cobra.Command {
 		Use:   "list",
 		Short: "List the base images",
 		Long: `List the base images. DATA is the part of an image that is not zero. Images with
-the same CONTENT are equal. An image is unfinished while it is being added, and
-after that was interrupted.`,
+the same CONTENT are equal. An image is unfinished while "fermata image add"
+runs, or if that command was interrupted.`,
 		Example: "  fermata image list",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
