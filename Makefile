@@ -72,7 +72,7 @@ demo-slurm: setup build ## lead an MPI job in a real Slurm through two time limi
 	$(GO) run ./experiments/slurm -demo
 
 .PHONY: check
-check: fmt-check vet ## check formatting, vet, staticcheck and quick tests: before every commit
+check: fmt-check vet lint ## check formatting, vet, linters and quick tests: before every commit
 	$(GO) test -short ./...
 
 VET  := $(GO) vet -tags failpoints ./... && $(GO) tool staticcheck ./...
@@ -83,11 +83,11 @@ TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m -vet=off -
 test: setup build ## set up the machine, then run every test; none may be skipped
 	$(say-kvm)
 	@status=0; \
-	{ trap - INT; nice -n 19 $(SHELL) -c '$(VET)'; } & vet=$$!; \
+	{ trap - INT; nice -n 19 $(MAKE) --no-print-directory -k vet lint; } & vet=$$!; \
 	$(TEST) -race -tags failpoints $(RACED) || status=1; \
 	$(TEST) -race -tags failpoints -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
 	$(TEST) $(PLAIN) || status=1; \
-	wait $$vet || { echo "FAIL: make vet"; status=1; }; \
+	wait $$vet || { echo "FAIL: make vet lint"; status=1; }; \
 	$(TEST) -p 1 $(ALONE) || status=1; \
 	exit $$status
 	$(say-kvm)
@@ -145,6 +145,14 @@ fmt-check:
 .PHONY: vet
 vet: ## run go vet and staticcheck
 	$(VET)
+
+.PHONY: lint
+lint: build/tools/golangci-lint ## run golangci-lint on new files, or on those in LINT_PACKAGES
+	.ci/lint $< $(LINT_PACKAGES)
+
+# Tools with many dependencies have modules of their own, so that Fermata's module does not need them.
+build/tools/%: .ci/tools/%/go.mod
+	$(GO) build -C $(<D) -ldflags '-s -w' -o $(CURDIR)/$@ tool
 
 .PHONY: gen
 gen: ## generate protocol/api from fermata.proto
