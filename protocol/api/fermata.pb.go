@@ -573,12 +573,16 @@ func (x *Job) GetAttempt() uint64 {
 }
 
 type BeginAttemptRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`                           // distinguishes the clusters of a user
-	SpecYaml      []byte                 `protobuf:"bytes,2,opt,name=spec_yaml,json=specYaml,proto3" json:"spec_yaml,omitempty"` // its name is replaced
-	Every         string                 `protobuf:"bytes,3,opt,name=every,proto3" json:"every,omitempty"`                       // as in CheckpointSchedule; empty: as the specification says, or "auto"
-	Fresh         bool                   `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`                      // boot the guests even if there are checkpoints
-	Nodes         uint32                 `protobuf:"varint,5,opt,name=nodes,proto3" json:"nodes,omitempty"`                      // the call fails with class unavailable until so many nodes report the attempt
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Key      string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`                           // distinguishes the clusters of a user
+	SpecYaml []byte                 `protobuf:"bytes,2,opt,name=spec_yaml,json=specYaml,proto3" json:"spec_yaml,omitempty"` // its name is replaced
+	Every    string                 `protobuf:"bytes,3,opt,name=every,proto3" json:"every,omitempty"`                       // as in CheckpointSchedule; empty: as the specification says, or "auto"
+	Fresh    bool                   `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`                      // boot the guests even if there are checkpoints
+	Nodes    uint32                 `protobuf:"varint,5,opt,name=nodes,proto3" json:"nodes,omitempty"`                      // the call fails with class unavailable until so many nodes report the attempt
+	// fresh_once is like fresh, unless an earlier attempt of the same job has had the cluster.
+	FreshOnce bool `protobuf:"varint,6,opt,name=fresh_once,json=freshOnce,proto3" json:"fresh_once,omitempty"`
+	// origin names the batch system that has given the job its ID, if a site has several. Empty: unknown.
+	Origin        string `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -646,6 +650,20 @@ func (x *BeginAttemptRequest) GetNodes() uint32 {
 		return x.Nodes
 	}
 	return 0
+}
+
+func (x *BeginAttemptRequest) GetFreshOnce() bool {
+	if x != nil {
+		return x.FreshOnce
+	}
+	return false
+}
+
+func (x *BeginAttemptRequest) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
 }
 
 type EndAttemptRequest struct {
@@ -732,6 +750,7 @@ type EndJobRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`                      // attempts that began later than its attempt are not ended
 	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only find the cluster
+	Origin        string                 `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`                // as in BeginAttemptRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -778,6 +797,13 @@ func (x *EndJobRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *EndJobRequest) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
 }
 
 type EndJobReply struct {
@@ -5303,12 +5329,13 @@ type NodeInfo struct {
 	CertificateNotAfterUnixNs int64                  `protobuf:"varint,19,opt,name=certificate_not_after_unix_ns,json=certificateNotAfterUnixNs,proto3" json:"certificate_not_after_unix_ns,omitempty"` // when the agent's certificate expires; 0: it has none
 	// features names parts of requests that the agent knows, and that older agents would ignore. The
 	// coordinator places a guest only on a node with the features that it needs.
-	Features      []string `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty"`
-	Cordon        string   `protobuf:"bytes,21,opt,name=cordon,proto3" json:"cordon,omitempty"`     // why no guests are placed on the node; empty: they may be. Only the coordinator sets it
-	Isolated      []string `protobuf:"bytes,22,rep,name=isolated,proto3" json:"isolated,omitempty"` // clusters whose guests the node has isolated, because its lease has expired
-	Jobs          []*Job   `protobuf:"bytes,23,rep,name=jobs,proto3" json:"jobs,omitempty"`         // that may have guests on the node
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Features       []string          `protobuf:"bytes,20,rep,name=features,proto3" json:"features,omitempty"`
+	Cordon         string            `protobuf:"bytes,21,opt,name=cordon,proto3" json:"cordon,omitempty"`                                                                                                                    // why no guests are placed on the node; empty: they may be. Only the coordinator sets it
+	Isolated       []string          `protobuf:"bytes,22,rep,name=isolated,proto3" json:"isolated,omitempty"`                                                                                                                // clusters whose guests the node has isolated, because its lease has expired
+	Jobs           []*Job            `protobuf:"bytes,23,rep,name=jobs,proto3" json:"jobs,omitempty"`                                                                                                                        // that may have guests on the node
+	JobMemoryBytes map[string]uint64 `protobuf:"bytes,24,rep,name=job_memory_bytes,json=jobMemoryBytes,proto3" json:"job_memory_bytes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by the ID of a job: its limit on this node, if it has one
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeInfo) Reset() {
@@ -5498,6 +5525,13 @@ func (x *NodeInfo) GetIsolated() []string {
 func (x *NodeInfo) GetJobs() []*Job {
 	if x != nil {
 		return x.Jobs
+	}
+	return nil
+}
+
+func (x *NodeInfo) GetJobMemoryBytes() map[string]uint64 {
+	if x != nil {
+		return x.JobMemoryBytes
 	}
 	return nil
 }
@@ -8243,19 +8277,23 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03Job\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
-	"\aattempt\x18\x03 \x01(\x04R\aattempt\"\x86\x01\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\"\xbd\x01\n" +
 	"\x13BeginAttemptRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tspec_yaml\x18\x02 \x01(\fR\bspecYaml\x12\x14\n" +
 	"\x05every\x18\x03 \x01(\tR\x05every\x12\x14\n" +
 	"\x05fresh\x18\x04 \x01(\bR\x05fresh\x12\x14\n" +
-	"\x05nodes\x18\x05 \x01(\rR\x05nodes\"/\n" +
+	"\x05nodes\x18\x05 \x01(\rR\x05nodes\x12\x1d\n" +
+	"\n" +
+	"fresh_once\x18\x06 \x01(\bR\tfreshOnce\x12\x16\n" +
+	"\x06origin\x18\a \x01(\tR\x06origin\"/\n" +
 	"\x11EndAttemptRequest\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\"\x11\n" +
-	"\x0fEndAttemptReply\"K\n" +
+	"\x0fEndAttemptReply\"c\n" +
 	"\rEndJobRequest\x12!\n" +
 	"\x03job\x18\x01 \x01(\v2\x0f.fermata.v1.JobR\x03job\x12\x17\n" +
-	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"'\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x16\n" +
+	"\x06origin\x18\x03 \x01(\tR\x06origin\"'\n" +
 	"\vEndJobReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"3\n" +
 	"\x14CreateClusterRequest\x12\x1b\n" +
@@ -8665,7 +8703,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xad\x06\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xc4\a\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -8690,7 +8728,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\bfeatures\x18\x14 \x03(\tR\bfeatures\x12\x16\n" +
 	"\x06cordon\x18\x15 \x01(\tR\x06cordon\x12\x1a\n" +
 	"\bisolated\x18\x16 \x03(\tR\bisolated\x12#\n" +
-	"\x04jobs\x18\x17 \x03(\v2\x0f.fermata.v1.JobR\x04jobs\"Q\n" +
+	"\x04jobs\x18\x17 \x03(\v2\x0f.fermata.v1.JobR\x04jobs\x12R\n" +
+	"\x10job_memory_bytes\x18\x18 \x03(\v2(.fermata.v1.NodeInfo.JobMemoryBytesEntryR\x0ejobMemoryBytes\x1aA\n" +
+	"\x13JobMemoryBytesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"Q\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
@@ -9025,7 +9067,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 108)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -9144,6 +9186,7 @@ var file_fermata_proto_goTypes = []any{
 	nil,                             // 114: fermata.v1.StartClusterRequest.OnEntry
 	nil,                             // 115: fermata.v1.RestartRequest.OnEntry
 	nil,                             // 116: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 117: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
@@ -9195,139 +9238,140 @@ var file_fermata_proto_depIdxs = []int32{
 	76,  // 46: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
 	74,  // 47: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	9,   // 48: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	8,   // 49: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	75,  // 50: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	73,  // 51: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	80,  // 52: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	79,  // 53: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	79,  // 54: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	80,  // 55: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	86,  // 56: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	87,  // 57: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	85,  // 58: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	84,  // 59: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	9,   // 60: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	83,  // 61: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	111, // 62: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	89,  // 63: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	80,  // 64: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	82,  // 65: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	88,  // 66: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	109, // 67: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	75,  // 68: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 69: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 70: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	90,  // 71: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	94,  // 72: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	80,  // 73: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	80,  // 74: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	64,  // 75: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	80,  // 76: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	80,  // 77: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	101, // 78: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 79: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 80: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	101, // 81: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	101, // 82: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	108, // 83: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	109, // 84: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	67,  // 85: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	111, // 86: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	85,  // 87: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	110, // 88: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	94,  // 89: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	101, // 90: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 91: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 92: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 93: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 94: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 95: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 96: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 97: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 98: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 99: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 100: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 101: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 102: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 103: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 104: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 105: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 106: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 107: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	42,  // 108: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	43,  // 109: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	44,  // 110: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	47,  // 111: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	49,  // 112: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	53,  // 113: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	55,  // 114: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	56,  // 115: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	57,  // 116: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	59,  // 117: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 118: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 119: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 120: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	77,  // 121: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	81,  // 122: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	91,  // 123: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	90,  // 124: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	95,  // 125: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	97,  // 126: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	99,  // 127: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	57,  // 128: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	59,  // 129: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	102, // 130: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	104, // 131: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	106, // 132: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	112, // 133: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	63,  // 134: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 135: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	63,  // 136: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	62,  // 137: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	62,  // 138: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 139: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	63,  // 140: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	63,  // 141: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	62,  // 142: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	52,  // 143: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 144: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 145: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	66,  // 146: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	62,  // 147: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 148: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	62,  // 149: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	41,  // 150: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	73,  // 151: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	73,  // 152: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	62,  // 153: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	48,  // 154: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	50,  // 155: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	54,  // 156: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	52,  // 157: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	52,  // 158: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	58,  // 159: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	60,  // 160: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	62,  // 161: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 162: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 163: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	78,  // 164: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	73,  // 165: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	92,  // 166: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	93,  // 167: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	96,  // 168: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	98,  // 169: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	100, // 170: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	58,  // 171: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	60,  // 172: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	103, // 173: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	105, // 174: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	107, // 175: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	113, // 176: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	134, // [134:177] is the sub-list for method output_type
-	91,  // [91:134] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	117, // 49: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	8,   // 50: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	75,  // 51: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	73,  // 52: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	80,  // 53: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	79,  // 54: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	79,  // 55: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	80,  // 56: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	86,  // 57: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	87,  // 58: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	85,  // 59: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	84,  // 60: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	9,   // 61: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	83,  // 62: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	111, // 63: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	89,  // 64: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	80,  // 65: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	82,  // 66: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	88,  // 67: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	109, // 68: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	75,  // 69: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 70: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 71: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	90,  // 72: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	94,  // 73: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	80,  // 74: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	80,  // 75: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	64,  // 76: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	80,  // 77: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	80,  // 78: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	101, // 79: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 80: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 81: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	101, // 82: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	101, // 83: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	108, // 84: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	109, // 85: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	67,  // 86: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	111, // 87: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	85,  // 88: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	110, // 89: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	94,  // 90: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	101, // 91: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 92: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 93: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 94: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 95: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 96: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 97: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 98: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 99: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 100: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 101: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 102: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 103: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 104: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 105: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 106: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 107: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 108: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	42,  // 109: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	43,  // 110: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	44,  // 111: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	47,  // 112: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	49,  // 113: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	53,  // 114: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	55,  // 115: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	56,  // 116: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	57,  // 117: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	59,  // 118: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 119: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 120: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 121: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	77,  // 122: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	81,  // 123: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	91,  // 124: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	90,  // 125: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	95,  // 126: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	97,  // 127: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	99,  // 128: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	57,  // 129: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	59,  // 130: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	102, // 131: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	104, // 132: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	106, // 133: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	112, // 134: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	63,  // 135: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 136: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	63,  // 137: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	62,  // 138: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	62,  // 139: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 140: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	63,  // 141: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	63,  // 142: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	62,  // 143: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	52,  // 144: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 145: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 146: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	66,  // 147: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	62,  // 148: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 149: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	62,  // 150: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	41,  // 151: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	73,  // 152: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	73,  // 153: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	62,  // 154: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	48,  // 155: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	50,  // 156: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	54,  // 157: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	52,  // 158: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	52,  // 159: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	58,  // 160: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	60,  // 161: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	62,  // 162: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 163: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 164: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	78,  // 165: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	73,  // 166: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	92,  // 167: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	93,  // 168: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	96,  // 169: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	98,  // 170: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	100, // 171: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	58,  // 172: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	60,  // 173: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	103, // 174: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	105, // 175: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	107, // 176: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	113, // 177: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	135, // [135:178] is the sub-list for method output_type
+	92,  // [92:135] is the sub-list for method input_type
+	92,  // [92:92] is the sub-list for extension type_name
+	92,  // [92:92] is the sub-list for extension extendee
+	0,   // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -9349,7 +9393,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   108,
+			NumMessages:   109,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
