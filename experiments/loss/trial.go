@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/experiments/guests"
@@ -188,18 +187,17 @@ func warmUp(ctx context.Context, lab *labrun.Scratch) (result.Sample, error) {
 	return warm, nil
 }
 
-// virtualProcessors returns the run time of the virtual processors of each guest in pids. QEMU
-// names their threads "CPU 0/TCG" and so on. The first number in schedstat is the run time in
-// nanoseconds (Documentation/scheduler/sched-stats.rst).
+// virtualProcessors returns the run time of the virtual processors of each guest in pids. It
+// counts all threads but QEMU's main loop, because the others are idle in a guest that only computes.
+// The first number in schedstat is the run time in nanoseconds (Documentation/scheduler/sched-stats.rst).
 func virtualProcessors(pids []int) map[int]time.Duration {
 	all := map[int]time.Duration{}
 	for _, pid := range pids {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
 		for _, thread := range threads {
-			name, _ := os.ReadFile(filepath.Join(thread, "comm"))
 			stat, _ := os.ReadFile(filepath.Join(thread, "schedstat"))
 			var ran int64
-			if _, err := fmt.Sscan(string(stat), &ran); err == nil && strings.HasPrefix(string(name), "CPU ") {
+			if _, err := fmt.Sscan(string(stat), &ran); err == nil && filepath.Base(thread) != fmt.Sprint(pid) {
 				all[pid] += time.Duration(ran)
 			}
 		}

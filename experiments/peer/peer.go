@@ -126,7 +126,7 @@ func (cfg Config) arguments(consolePath string) []string {
 		"-machine", Machine + ",memory-backend=ram0,vmport=off,dump-guest-core=off",
 		"-cpu", CPU, "-smp", "1", "-m", fmt.Sprintf("%dM", cfg.MemoryMiB),
 		"-object", object, "-rtc", "base=utc,clock=vm",
-		"-chardev", fmt.Sprintf("socket,id=qmp,fd=%d,server=on,wait=off", monitorFD), "-mon", "chardev=qmp,mode=control",
+		"-chardev", fmt.Sprintf("socket,id=qmp,fd=%d,server=on,wait=off", monitorFD), "-qmp", "chardev:qmp",
 		"-chardev", "file,id=console,path=" + consolePath, "-device", "isa-serial,chardev=console",
 		"-netdev", fmt.Sprintf("dgram,id=lan,local.type=fd,local.str=%d", cardFD), "-device", "virtio-net-pci,netdev=lan,mac=52:54:00:4d:00:01,romfile=",
 		"-kernel", cfg.Kernel, "-initrd", cfg.Initrd, "-append", cfg.Cmdline,

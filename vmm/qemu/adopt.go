@@ -141,11 +141,11 @@ func fingerprintForeign(ctx context.Context, mon *monitor.Monitor) (d Fingerprin
 		return d, err
 	}
 	d.CPU = strings.TrimSuffix(cpu, "-x86_64-cpu")
-	var kvm struct{ Enabled bool }
-	if err := mon.Execute(ctx, "query-kvm", nil, &kvm); err != nil {
+	kvm, err := mon.UsesKVM(ctx)
+	if err != nil {
 		return d, err
 	}
-	if d.Accel = TCG; kvm.Enabled {
+	if d.Accel = TCG; kvm {
 		d.Accel = KVM
 	}
 	var size struct {

@@ -28,7 +28,7 @@ const (
 //     clients can connect at once, and the paths may be longer than a socket address.
 func (c Config) arguments() []string {
 	args := []string{
-		"-name", c.Name + ",debug-threads=on",
+		"-name", c.Name,
 		"-no-user-config", "-nodefaults", "-display", "none", "-vga", "none",
 		"-msg", "timestamp=on",
 		"-S",
@@ -40,9 +40,9 @@ func (c Config) arguments() []string {
 		"-object", c.memoryObject(),
 		"-rtc", "base=utc,clock=vm",
 		"-chardev", fmt.Sprintf("socket,id=qmp,fd=%d,server=on,wait=off", qmpFD),
-		"-mon", "chardev=qmp,mode=control",
+		"-qmp", "chardev:qmp",
 		"-chardev", fmt.Sprintf("socket,id=watchdog,fd=%d,server=on,wait=off", watchdogFD),
-		"-mon", "chardev=watchdog,mode=control",
+		"-qmp", "chardev:watchdog",
 		"-add-fd", fmt.Sprintf("fd=%d,set=%[1]d", c.inheritedFD(inheritedConsole)),
 		"-chardev", fmt.Sprintf("file,id=console,append=on,path=/dev/fdset/%d", c.inheritedFD(inheritedConsole)),
 	}

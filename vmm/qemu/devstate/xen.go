@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/vmm"
+	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/ramblock"
 	"fermata/vmm/qmp"
 )
@@ -79,7 +80,7 @@ func (s *xenSaver) blockBytes() (n int) {
 }
 
 // readBlocks reads the blocks that belong to the device state. text is the answer to
-// ramblock.ListCommand, obtained while the guest was paused.
+// ramblock.ListCall, obtained while the guest was paused.
 func (s *xenSaver) readBlocks(text string) (blocks []blockBytes, err error) {
 	now, err := ramblock.Parse(text)
 	if err != nil {
@@ -121,18 +122,20 @@ func (s *xenSaver) Save(ctx context.Context) ([]byte, error) {
 	if err := s.file.empty(); err != nil {
 		return nil, err
 	}
-	var blocks string
 	saved := &qmp.Call{Name: "xen-save-devices-state", Arguments: map[string]any{
 		"filename": fmt.Sprintf("/dev/fdset/%d", s.file.set.ID),
 		"live":     false, // keeps block devices active
 	}}
-	listed := &qmp.Call{Name: "human-monitor-command", Arguments: map[string]string{"command-line": ramblock.ListCommand}, Result: &blocks}
-	err := s.Monitor.Batch(ctx, saved, listed)
+	var blocks monitor.Text
+	listed, err := ramblock.ListCall(ctx, s.Monitor, &blocks)
+	if err == nil {
+		err = s.Monitor.Batch(ctx, saved, listed)
+	}
 	if err != nil {
 		return nil, err
 	}
 	state := deviceState{method: methodXen}
-	if state.blocks, err = s.readBlocks(blocks); err != nil {
+	if state.blocks, err = s.readBlocks(string(blocks)); err != nil {
 		return nil, err
 	}
 	if state.stream, err = s.readStream(); err != nil {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -36,6 +37,8 @@ type Monitor struct {
 	alien  bool             // immutable; somebody else may have given the socket's path to another QEMU
 
 	dialling *semaphore.Weighted // weight 1; held to replace client
+
+	commands atomic.Pointer[[]string] // the names of QEMU's commands; nil before the first call of Has
 
 	mu       sync.Mutex
 	client   *qmp.Client  // guarded by mu; nil before the first use and after a connection has ended
@@ -183,12 +186,6 @@ func (m *Monitor) Batch(ctx context.Context, calls ...*qmp.Call) error {
 		return err
 	}
 	return m.Explain(ctx, client.Batch(ctx, calls...))
-}
-
-// Human runs a command of the human monitor (HMP), for information that QMP does not provide.
-func (m *Monitor) Human(ctx context.Context, line string) (out string, err error) {
-	err = m.Execute(ctx, "human-monitor-command", map[string]string{"command-line": line}, &out)
-	return out, err
 }
 
 // GetFD duplicates a descriptor into QEMU under a name, for use in a URI fd:NAME. The caller

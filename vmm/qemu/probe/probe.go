@@ -99,7 +99,7 @@ func start(ctx context.Context, path string) (mon *qmp.Client, end func(), err e
 	defer theirs.Close()
 	var said bytes.Buffer
 	cmd := exec.Command(path, "-machine", "none", "-nodefaults", "-no-user-config", "-display", "none", "-S",
-		"-chardev", "socket,id=qmp,fd=3", "-mon", "chardev=qmp,mode=control")
+		"-chardev", "socket,id=qmp,fd=3", "-qmp", "chardev:qmp")
 	cmd.ExtraFiles = []*os.File{theirs}
 	cmd.SysProcAttr = withUs()
 	cmd.Stderr = &said

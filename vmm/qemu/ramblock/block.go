@@ -13,6 +13,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/qemu/monitor"
+	"fermata/vmm/qmp"
 )
 
 // Block is one RAM block.
@@ -45,11 +46,25 @@ func (b Block) same(o Block) bool {
 // List returns the machine's blocks. QEMU before 8.1 does not report their addresses in the
 // process.
 func List(ctx context.Context, mon *monitor.Monitor) ([]Block, error) {
-	text, err := mon.Human(ctx, ListCommand)
+	var text monitor.Text
+	call, err := ListCall(ctx, mon, &text)
+	if err == nil {
+		err = mon.Batch(ctx, call)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return Parse(text)
+	return Parse(string(text))
+}
+
+// ListCall returns the command that puts the input for Parse into text. It avoids the human monitor,
+// which a build of QEMU may lack.
+func ListCall(ctx context.Context, mon *monitor.Monitor, text *monitor.Text) (*qmp.Call, error) {
+	const query = "x-query-ramblock" // since QEMU 6.2
+	if has, err := mon.Has(ctx, query); has || err != nil {
+		return &qmp.Call{Name: query, Result: text}, err
+	}
+	return monitor.HumanCall(ListCommand, text), nil
 }
 
 // ListCommand is the command of the human monitor whose output Parse expects.
