@@ -42,7 +42,7 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # checkpoints are durable sooner, but guests answer more slowly meanwhile.
 # no_pacing: true
 # If a base image outside the repository (path:) contains a page of memory or of a disk, a checkpoint
-# only refers to that page. Without references, it stores the page. See docs/disks.md.
+# only refers to that page. Without references, it stores the page. See docs/images.md.
 # no_references: true
 
 # Directories with the files of this node that a specification may use: kernels, RAM disks,

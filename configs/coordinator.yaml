@@ -41,7 +41,7 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
 
-# on_event: # commands that get an event as JSON on standard input; docs/automatic.md lists the kinds
+# on_event: # commands that get an event as JSON on standard input; docs/monitoring.md lists the kinds
 #   - events: [recovery-done, recovery-needed, crash-loop, recovery-abandoned, damage, checkpoint-failed]
 #     command: [/etc/fermata/mail-event, ops@example.org]
 #     timeout: 30s

@@ -32,5 +32,5 @@ policies:
   pause_budget: 10s # if a guest is paused for longer, it resumes and the checkpoint fails
   skew_budget: 5s # longest time between the cuts of the first and the last guest
   outside: drop # for networks with an uplink: drop, allow or hold-until-durable frames to the outside
-  checkpoint: # taken without a command; see docs/operate.md
+  checkpoint: # taken without a command; see docs/checkpoints.md
     every: never # an interval such as 5m, auto or never
