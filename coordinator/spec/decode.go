@@ -13,21 +13,23 @@ import (
 // On error, the class is invalid, and errors.As finds a *Problems that lists everything
 // that is wrong.
 func Decode(name string, data []byte) (*Spec, error) {
-	s, err := decode(name, data)
+	return decodeWhole(&Problems{File: name}, data)
+}
+
+func decodeWhole(problems *Problems, data []byte) (*Spec, error) {
+	s, err := decode(problems, data)
 	if err != nil {
 		return nil, err
 	}
 	// A valid file must also have a canonical form that can be sent and stored.
 	if _, err := s.Encode(); err != nil {
-		problems := &Problems{File: name}
 		problems.add(1, "", "%v", err)
 		return nil, fault.Wrap(fault.Invalid, problems, "")
 	}
 	return s, nil
 }
 
-func decode(name string, data []byte) (s *Spec, err error) {
-	problems := &Problems{File: name}
+func decode(problems *Problems, data []byte) (s *Spec, err error) {
 	if root := parse(data, problems); root.present() {
 		s = decodeSpec(root)
 	}
@@ -38,7 +40,8 @@ func decode(name string, data []byte) (s *Spec, err error) {
 	return s, nil
 }
 
-// Notices returns one line for each key of a valid file that has a newer name.
+// Notices returns one line for each key of a valid file that has a newer name, and for each value that
+// Decode has raised.
 func Notices(file string, data []byte) []string {
 	problems := &Problems{File: file}
 	if root := parse(data, problems); root.present() {
@@ -50,7 +53,7 @@ func Notices(file string, data []byte) []string {
 // Stored decodes the specification that the coordinator has stored for a cluster. On error
 // (corrupt) the record is damaged.
 func Stored(cluster string, canonical []byte) (*Spec, error) {
-	s, err := decode(cluster, canonical)
+	s, err := decode(&Problems{File: cluster}, canonical)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "stored specification of cluster %s", cluster)
 	}
@@ -172,7 +175,7 @@ func (s *Spec) decodePolicies(at place) {
 	f, _ := at.fields("pause_budget", "skew_budget", "guest_timeout", "outside", "checkpoint", "recovery", "fence")
 	s.Policies.decodeRecovery(f)
 	if p, given := f["pause_budget"]; given {
-		s.Policies.PauseBudget = p.duration(minPauseBudget, maxPauseBudget)
+		s.Policies.PauseBudget = p.pauseBudget()
 	}
 	if p, given := f["skew_budget"]; given {
 		s.Policies.SkewBudget = p.duration(0, maxSkewBudget)
@@ -243,7 +246,11 @@ func (s *Spec) decodeGuests(at, defaults place) {
 		return
 	}
 	unique := newUnique()
+	pins, written := pinned{}, 0
 	for _, e := range entries {
+		if at.in.hopeless() {
+			return
+		}
 		if _, given := e.keys["adopt"]; given {
 			for _, name := range e.names {
 				unique.guest(e, name)
@@ -264,9 +271,17 @@ func (s *Spec) decodeGuests(at, defaults place) {
 			g := template.guest(variables{name: name, index: len(s.Guests) + 1, count: total})
 			unique.guest(e, g.Name)
 			s.finishNICs(&g, template, unique)
+			g.Node = pins.next(e.keys["node"], template.nodes)
 			s.Guests = append(s.Guests, g)
+			if written += g.leastBytes(); written > MaxBytes {
+				at.problem("the %d guests take more than %d bytes when written out; use fewer guests or shorter values", total, MaxBytes)
+			}
+			if written > MaxBytes || at.in.hopeless() {
+				return
+			}
 		}
 	}
+	pins.check()
 }
 
 // adoptedEntry reads the socket of an adopted guest's QEMU. Defaults do not apply, because
@@ -280,7 +295,7 @@ func adoptedEntry(item, at place, own map[string]place) (socket string) {
 	if _, given := own["node"]; !given {
 		missing(item, "node")
 	}
-	socket, ok := at.text()
+	socket, ok := at.expanded(func(_, value string) string { return value })
 	if ok && socket == "" {
 		at.problem("is empty")
 	}
@@ -300,7 +315,10 @@ func guestNames(item place, f map[string]place) []string {
 		item.problem("has both a name and a count or prefix; give one or the other")
 		return nil
 	case named:
-		return []string{name.word()}
+		if _, adopted := f["adopt"]; adopted {
+			return []string{name.word()}
+		}
+		return name.words()
 	case !counted || !prefixed:
 		item.problem("needs a name, or a count and a prefix")
 		return nil

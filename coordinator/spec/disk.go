@@ -59,7 +59,7 @@ func (d *diskTemplate) decodeContent(item place, f map[string]place) {
 	if image.present() {
 		d.disk.Image = image.word()
 	}
-	d.path = patternAt(path)
+	d.path = pathAt(path)
 	switch {
 	case image.present() && path.present():
 		image.problem("a disk has one base image: give an image or a path, not both")

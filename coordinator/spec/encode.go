@@ -3,6 +3,7 @@ package spec
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/imageio/extent"
@@ -123,6 +124,22 @@ func (s *Spec) Encode() ([]byte, error) {
 		return nil, fmt.Errorf("cluster %s has %d guests, which take %d bytes when written out; at most %d are allowed", s.Name, len(s.Guests), b.Len(), MaxBytes)
 	}
 	return b.Bytes(), nil
+}
+
+// leastBytes returns a lower bound for the size of the guest in the canonical form. It counts what can be
+// large, so that Decode can refuse a few lines that would take gigabytes to encode.
+func (g *Guest) leastBytes() int {
+	const item = len("- size: 4KiB\n  start: 0x0\n") // no range, disk or card is shorter
+	n := len(g.Kernel) + len(g.Initrd) + len(g.Cmdline) + item*(len(g.ExcludedMemory)+len(g.Disks)+len(g.NICs))
+	for _, d := range g.Disks {
+		n += len(d.Path)
+	}
+	if g.Hooks != nil {
+		for _, word := range slices.Concat(g.Hooks.Before, g.Hooks.After) {
+			n += len(word) + len(", ")
+		}
+	}
+	return n
 }
 
 func fileGuestOf(g *Guest) fileGuest {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"go.yaml.in/yaml/v3"
 )
 
 // maxProblems bounds the report, for example if the file is not a specification at all.
@@ -24,7 +26,10 @@ type Problems struct {
 	List    []Problem
 	Omitted int // number of further problems
 
-	notices []string // see Notices
+	notices []string                        // see Notices
+	origin  *Origin                         // nil unless a person has written the file; see Read
+	reports int                             // calls of add, with repetitions
+	mapped  map[*yaml.Node]map[string]place // results of place.fields, which sees defaults once for each entry
 }
 
 // Error returns one line per problem: cluster.yaml:12: guests[1].memory: reason.
@@ -49,6 +54,7 @@ func (p *Problems) Error() string {
 // add records a problem once, even if the same value is checked for several guests of one
 // template.
 func (p *Problems) add(line int, path, format string, args ...any) {
+	p.reports++
 	one := Problem{Line: line, Path: path, Text: fmt.Sprintf(format, args...)}
 	if slices.Contains(p.List, one) {
 		return
@@ -59,6 +65,9 @@ func (p *Problems) add(line int, path, format string, args ...any) {
 	}
 	p.List = append(p.List, one)
 }
+
+// hopeless reports whether so much is wrong that decoding more guests would only take time.
+func (p *Problems) hopeless() bool { return p.reports > 50*maxProblems }
 
 func (p *Problems) sort() {
 	slices.SortStableFunc(p.List, func(a, b Problem) int { return cmp.Compare(a.Line, b.Line) })

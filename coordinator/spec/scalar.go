@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"fermata/protocol/typed"
 )
 
 // wordForm matches names inside a cluster. They are DNS labels, because they become host
@@ -42,7 +44,10 @@ func (p place) nodeName() string {
 // oneOf reads a value that must be one of words.
 func (p place) oneOf(words ...string) string {
 	s, ok := p.text()
-	if ok && !slices.Contains(words, s) {
+	if i := slices.IndexFunc(words, func(w string) bool { return strings.EqualFold(w, s) }); i >= 0 {
+		return words[i]
+	}
+	if ok {
 		p.problem("%s is not one of %s", clip(s), strings.Join(words, ", "))
 	}
 	return s
@@ -90,10 +95,11 @@ func (p place) boolean() bool {
 	if !ok {
 		return false
 	}
-	if s != "true" && s != "false" {
-		p.problem("%s is not true or false", clip(s))
+	b, err := typed.Bool(s)
+	if err != nil {
+		p.problem("%v", err)
 	}
-	return s == "true"
+	return b
 }
 
 // number reads a decimal number from low to high.
@@ -102,29 +108,26 @@ func (p place) number(low, high uint32) uint32 {
 	if !ok {
 		return 0
 	}
-	n, err := strconv.ParseUint(s, 10, 32)
-	if err != nil || n < uint64(low) || n > uint64(high) {
+	n, err := typed.Int(s)
+	if err != nil || n < int64(low) || n > int64(high) {
 		p.problem("%s is not a number from %d to %d", clip(s), low, high)
 		return 0
 	}
 	return uint32(n)
 }
 
-var sizeForm = regexp.MustCompile(`^([0-9]{1,15}) ?(|B|KiB|MiB|GiB|TiB)$`)
+var sizeUnits = map[string]uint64{"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 
-var sizeUnits = map[string]uint64{"": 1, "B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
-
-func parseSize(s string) (uint64, bool) {
-	m := sizeForm.FindStringSubmatch(s)
-	if m == nil {
-		return 0, false
+// size reads a size in bytes, and also returns it as it was written.
+func (p place) size() (written string, bytes uint64, ok bool) {
+	if written, ok = p.text(); !ok {
+		return "", 0, false
 	}
-	n, err := strconv.ParseUint(m[1], 10, 64)
-	unit := sizeUnits[m[2]]
-	if err != nil || n > (1<<63)/unit {
-		return 0, false
+	n, err := typed.Size(written, typed.Byte)
+	if err != nil {
+		p.problem("%v", err)
 	}
-	return n * unit, true
+	return written, uint64(n), err == nil
 }
 
 // formatSize formats n in the largest unit that divides it.
@@ -139,14 +142,12 @@ func formatSize(n uint64) string {
 
 // memory reads the memory size of a guest.
 func (p place) memory() uint64 {
-	s, ok := p.text()
-	if !ok {
-		return 0
-	}
-	n, ok := parseSize(s)
+	s, n, ok := p.size()
+	_, notNumber := typed.Int(s)
 	switch {
 	case !ok:
-		p.problem("%s is not a size (such as 160MiB or 1GiB)", clip(s))
+	case n < minMemory && n > 0 && notNumber == nil:
+		p.problem("%s counts bytes; add a unit, as in %[2]dMiB or %[2]dGiB", clip(s), n)
 	case n < minMemory || n > maxMemory:
 		p.problem("%s is not between %s and %s", clip(s), formatSize(minMemory), formatSize(maxMemory))
 	case n%memoryStep != 0:
@@ -162,12 +163,11 @@ const pageBytes = 4096
 
 // pages reads a size that is a positive number of whole pages.
 func (p place) pages() (uint64, bool) {
-	s, ok := p.text()
+	s, n, ok := p.size()
 	if !ok {
 		return 0, false
 	}
-	n, ok := parseSize(s)
-	if !ok || n == 0 || n%pageBytes != 0 || n > maxMemory {
+	if n == 0 || n%pageBytes != 0 || n > maxMemory {
 		p.problem("%s is not a size in whole pages of %s (such as 64MiB)", clip(s), formatSize(pageBytes))
 		return 0, false
 	}
@@ -176,12 +176,11 @@ func (p place) pages() (uint64, bool) {
 
 // sizeBetween reads a size of least to most bytes that is a multiple of step.
 func (p place) sizeBetween(least, most, step uint64) uint64 {
-	s, ok := p.text()
+	s, n, ok := p.size()
 	if !ok {
 		return 0
 	}
-	n, ok := parseSize(s)
-	if !ok || n < least || n > most || n%step != 0 {
+	if n < least || n > most || n%step != 0 {
 		p.problem("%s is not a size between %s and %s, in steps of %s (such as 20GiB)", clip(s), formatSize(least), formatSize(most), formatSize(step))
 		return 0
 	}
@@ -194,17 +193,12 @@ func (p place) address() (uint64, bool) {
 	if !ok {
 		return 0, false
 	}
-	n, ok := parseSize(s)
-	if digits, hex := strings.CutPrefix(s, "0x"); hex {
-		var err error
-		n, err = strconv.ParseUint(digits, 16, 64)
-		ok = err == nil
-	}
-	if !ok || n%pageBytes != 0 || n > maxAddress {
+	n, err := typed.Size(s, typed.Byte)
+	if err != nil || n%pageBytes != 0 || n > maxAddress {
 		p.problem("%s is not the address of a page (such as 0x20000000 or 512MiB)", clip(s))
 		return 0, false
 	}
-	return n, true
+	return uint64(n), true
 }
 
 func (p place) duration(low, high time.Duration) time.Duration {
@@ -212,10 +206,10 @@ func (p place) duration(low, high time.Duration) time.Duration {
 	if !ok {
 		return 0
 	}
-	d, err := time.ParseDuration(s)
+	d, err := typed.Duration(s)
 	switch {
 	case err != nil:
-		p.problem("%s is not a duration (such as 500ms or 10s)", clip(s))
+		p.problem("%v", err)
 	case d < low || d > high:
 		p.problem("%s is not between %s and %s", clip(s), low, high)
 	default:

@@ -12,6 +12,7 @@ import (
 	"fermata/imageio/prune"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/typed"
 )
 
 // Schedule says when the coordinator takes checkpoints of a cluster without a command, and which
@@ -122,7 +123,7 @@ func decodeSchedule(at place) Schedule {
 }
 
 func (p place) mtbf() time.Duration {
-	if s, ok := p.text(); !ok || s == learn {
+	if s, ok := p.text(); !ok || strings.EqualFold(s, learn) {
 		return LearnMTBF
 	}
 	return p.duration(minMTBF, maxMTBF)
@@ -130,12 +131,12 @@ func (p place) mtbf() time.Duration {
 
 func (p place) interval() Interval {
 	s, ok := p.text()
-	switch _, err := time.ParseDuration(s); {
-	case !ok, s == never:
+	switch _, err := typed.Duration(s); {
+	case !ok, strings.EqualFold(s, never):
 		return Never
-	case s == auto:
+	case strings.EqualFold(s, auto):
 		return Auto
-	case err != nil:
+	case err != nil && !errors.Is(err, typed.ErrAmbiguous):
 		p.problem("%s is not an interval (such as 5m, auto or never)", clip(s))
 		return Never
 	}

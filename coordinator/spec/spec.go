@@ -16,7 +16,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/protocol/api"
 	"fermata/protocol/outside"
-	"fermata/protocol/round"
+	"fermata/protocol/typed"
 )
 
 // Limits of a specification. They bound the memory that a file can take up in the
@@ -47,7 +47,7 @@ const (
 	minMTU = 576  // RFC 791: every IPv4 host accepts this size
 	maxMTU = 9216 // the usual jumbo frame
 
-	minPauseBudget = round.MinPauseBudget
+	minPauseBudget = 10 * time.Millisecond // see place.pauseBudget
 	maxPauseBudget = time.Hour
 	maxSkewBudget  = time.Hour
 )
@@ -260,7 +260,7 @@ func (s *Spec) mtu(network string) uint32 {
 func (s *Spec) ResolvePaths(dir string) {
 	for p := range s.paths() {
 		if *p.path != "" && !filepath.IsAbs(*p.path) {
-			*p.path = filepath.Join(dir, *p.path)
+			*p.path = typed.Join(dir, *p.path)
 		}
 	}
 }

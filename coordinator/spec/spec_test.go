@@ -329,8 +329,8 @@ func TestNotices_NameTheNewKey(t *testing.T) {
 	}
 }
 
-func TestDecode_RefusesABudgetThatAgentsRefuse(t *testing.T) {
-	for budget, valid := range map[time.Duration]bool{round.MinPauseBudget: true, round.MinPauseBudget - time.Millisecond: false} {
+func TestDecode_RefusesABudgetBelowTheLimit(t *testing.T) {
+	for budget, valid := range map[time.Duration]bool{round.MinPauseBudget: true, 9 * time.Millisecond: false} {
 		file := "name: c\nguests:\n  - {name: g, node: n1, adopt: /run/g.qmp}\npolicies:\n  pause_budget: " + budget.String()
 		if _, err := spec.Decode("f", []byte(file)); (err == nil) != valid {
 			t.Errorf("pause budget of %s: error %v", budget, err)

@@ -16,6 +16,7 @@ import (
 type template struct {
 	guestBase Guest // without names and texts with variables
 	hasMemory bool
+	nodes     []string // one for all guests, or one for each; see pinned
 
 	kernel, initrd, cmdline pattern
 	disks                   []diskTemplate
@@ -35,20 +36,16 @@ type pattern struct {
 	bad  bool // the value exists, but is not a text
 }
 
-// maxPattern bounds a text before its variables are replaced for each guest. A longer text
-// would also exceed the limits afterwards.
-const maxPattern = maxPath
-
 // patternAt reads the pattern at a place, which may be missing.
 func patternAt(at place) pattern {
 	if !at.present() {
 		return pattern{}
 	}
 	text, ok := at.text()
-	if len(text) > maxPattern {
-		at.problem("text has %d bytes, at most %d are allowed", len(text), maxPattern)
-		return pattern{at: at, bad: true}
-	}
+	return patternOf(at, text, ok)
+}
+
+func patternOf(at place, text string, ok bool) pattern {
 	if err := checkVariables(text); err != nil {
 		at.problem("%v", err)
 	}
@@ -78,7 +75,7 @@ func decodeTemplate(f map[string]place) *template {
 		g.CPU = p.cpu()
 	}
 	if p, given := f["node"]; given {
-		g.Node = p.nodeName()
+		t.nodes = p.nodeNames()
 	}
 	if p, given := f["guest_agent"]; given {
 		g.GuestAgent = p.boolean()
@@ -95,8 +92,8 @@ func decodeTemplate(f map[string]place) *template {
 	if p, given := f["excluded_memory"]; given {
 		g.ExcludedMemory = decodeRanges(p)
 	}
-	t.kernel = patternAt(f["kernel"])
-	t.initrd = patternAt(f["initrd"])
+	t.kernel = pathAt(f["kernel"])
+	t.initrd = pathAt(f["initrd"])
 	t.cmdline = patternAt(f["cmdline"])
 	if p, given := f["disks"]; given {
 		t.decodeDisks(p)

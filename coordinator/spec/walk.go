@@ -1,10 +1,11 @@
 package spec
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"fermata/protocol/text"
+	"fermata/protocol/typed"
 )
 
 // place is a value in the file together with its position, so that problems found later can
@@ -52,42 +54,36 @@ func parse(data []byte, in *Problems) place {
 		in.add(1, "", "file has %d bytes, at most %d are allowed", len(data), MaxBytes)
 		return place{}
 	}
-	dec := yaml.NewDecoder(strings.NewReader(string(data)))
-	var doc, more yaml.Node
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
-		in.add(1, "", "file is empty")
-		return place{}
-	} else if err != nil {
-		syntaxProblem(err, in)
-		return place{}
-	}
-	if err := dec.Decode(&more); err == nil {
-		in.add(more.Line, "", "a second document begins here; a file describes one cluster")
-		return place{}
-	} else if !errors.Is(err, io.EOF) {
-		syntaxProblem(err, in)
-		return place{}
-	}
-	root := doc.Content[0]
-	if root.Kind == yaml.ScalarNode && root.ShortTag() == "!!null" {
-		in.add(1, "", "file is empty")
-		return place{}
-	}
-	return place{node: root, in: in}
-}
-
-// yamlLine finds the line number in a syntax error, because the library reports it only in
-// the text.
-var yamlLine = regexp.MustCompile(`^yaml: line (\d+): (.*)$`)
-
-func syntaxProblem(err error, in *Problems) {
-	line, text := 1, strings.TrimPrefix(err.Error(), "yaml: ")
-	if m := yamlLine.FindStringSubmatch(err.Error()); m != nil {
-		if n, convErr := strconv.Atoi(m[1]); convErr == nil {
-			line, text = n, m[2]
+	var root *yaml.Node
+	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF) && root == nil:
+			in.add(1, "", "file is empty")
+			return place{}
+		case errors.Is(err, io.EOF):
+			return place{node: root, in: in}
+		case err != nil:
+			syntaxProblem(data, err, in)
+			return place{}
+		case blank(&doc):
+		case root != nil:
+			in.add(doc.Line, "", "a second document begins here; a file describes one cluster")
+			return place{}
+		default:
+			root = doc.Content[0]
 		}
 	}
-	in.add(line, "", "not YAML: %s", strings.ReplaceAll(text, "\n", " "))
+}
+
+func syntaxProblem(data []byte, err error, in *Problems) {
+	line, reason := typed.Syntax(data, err)
+	in.add(line, "", "not YAML: %s", reason)
+}
+
+// blank reports whether a document has nothing but comments.
+func blank(doc *yaml.Node) bool {
+	return doc.Content[0].Kind == yaml.ScalarNode && doc.Content[0].ShortTag() == "!!null"
 }
 
 // resolved reports whether the value exists. It refuses aliases, of which a few bytes can
@@ -120,6 +116,9 @@ func (p place) fields(known ...string) (map[string]place, bool) {
 		p.problem("want a mapping with keys such as %s", known[0])
 		return nil, false
 	}
+	if found, again := p.in.mapped[p.node]; again {
+		return maps.Clone(found), true
+	}
 	found := make(map[string]place, len(known))
 	for i := 0; i+1 < len(p.node.Content); i += 2 {
 		key, value := p.node.Content[i], p.node.Content[i+1]
@@ -139,7 +138,11 @@ func (p place) fields(known ...string) (map[string]place, bool) {
 		}
 		found[name] = at
 	}
-	return found, true
+	if p.in.mapped == nil {
+		p.in.mapped = map[*yaml.Node]map[string]place{}
+	}
+	p.in.mapped[p.node] = found
+	return maps.Clone(found), true
 }
 
 // keyText formats a key, which may be of any type, for example a mapping.
@@ -184,6 +187,10 @@ func (p place) items(limit int) []place {
 	return list
 }
 
+// maxText bounds a value before its variables are replaced for each guest. No value may be longer
+// than a path.
+const maxText = maxPath
+
 // text returns the scalar as it was written. Numbers and booleans are accepted as text: a
 // guest may be called 7.
 func (p place) text() (string, bool) {
@@ -192,6 +199,10 @@ func (p place) text() (string, bool) {
 	}
 	if p.node.Kind != yaml.ScalarNode {
 		p.problem("want a single value")
+		return "", false
+	}
+	if len(p.node.Value) > maxText {
+		p.problem("text has %d bytes, at most %d are allowed", len(p.node.Value), maxText)
 		return "", false
 	}
 	switch p.node.ShortTag() {

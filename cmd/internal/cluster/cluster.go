@@ -22,6 +22,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/typed"
 )
 
 func newClusterCommand(o *operator) *cobra.Command {
@@ -74,7 +75,7 @@ func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
 	in, dir := io.NopCloser(env.Stdin), "."
 	shown := "standard input"
 	if file != "-" {
-		shown, dir = file, filepath.Dir(file)
+		shown, dir = file, filepath.Dir(typed.Settled(file))
 		in, err = os.Open(file)
 		if errors.Is(err, fs.ErrNotExist) {
 			return "", nil, fault.Wrap(fault.NotFound, err, "read specification")
@@ -88,17 +89,16 @@ func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
 	if err != nil {
 		return "", nil, fmt.Errorf("read specification %s: %w", shown, err)
 	}
-	s, err := spec.Decode(shown, raw)
+	if dir, err = typed.Abs(dir); err != nil {
+		return "", nil, fmt.Errorf("resolve paths of %s: %w", shown, err)
+	}
+	s, notices, err := spec.Read(shown, raw, spec.Origin{Dir: dir, Getenv: env.Getenv})
 	if err != nil {
 		return "", nil, specError(env, shown, err)
 	}
-	for _, notice := range spec.Notices(shown, raw) {
+	for _, notice := range notices {
 		env.Notice("%s", notice)
 	}
-	if dir, err = filepath.Abs(dir); err != nil {
-		return "", nil, fmt.Errorf("resolve paths of %s: %w", shown, err)
-	}
-	s.ResolvePaths(dir)
 	if data, err = s.Encode(); err != nil {
 		return "", nil, fmt.Errorf("encode specification %s: %w", shown, err)
 	}

@@ -9,7 +9,7 @@ guests:
     kernel: /vmlinuz
   - name: a
     count: 2
-    memory: 1G
+    memory: 1GB
     kernel: /vmlinuz
   - name: a
     memory: 3MiB
