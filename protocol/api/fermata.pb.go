@@ -3962,6 +3962,7 @@ type GuestStatus struct {
 	EndedUnixNs      int64                  `protobuf:"varint,12,opt,name=ended_unix_ns,json=endedUnixNs,proto3" json:"ended_unix_ns,omitempty"`                // when the guest ended, by the clock of its node; 0: not ended, or unknown
 	DiskMissingBytes uint64                 `protobuf:"varint,13,opt,name=disk_missing_bytes,json=diskMissingBytes,proto3" json:"disk_missing_bytes,omitempty"` // data of lazy disks that the node has not copied yet
 	Ending           GuestEnding            `protobuf:"varint,14,opt,name=ending,proto3,enum=fermata.v1.GuestEnding" json:"ending,omitempty"`
+	PinnedCpus       []uint32               `protobuf:"varint,15,rep,packed,name=pinned_cpus,json=pinnedCpus,proto3" json:"pinned_cpus,omitempty"` // processor of the node for each vCPU; empty: the guest is not pinned
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4092,6 +4093,13 @@ func (x *GuestStatus) GetEnding() GuestEnding {
 		return x.Ending
 	}
 	return GuestEnding_GUEST_ENDING_UNSPECIFIED
+}
+
+func (x *GuestStatus) GetPinnedCpus() []uint32 {
+	if x != nil {
+		return x.PinnedCpus
+	}
+	return nil
 }
 
 type NICStatus struct {
@@ -5334,6 +5342,8 @@ type NodeInfo struct {
 	Isolated       []string          `protobuf:"bytes,22,rep,name=isolated,proto3" json:"isolated,omitempty"`                                                                                                                // clusters whose guests the node has isolated, because its lease has expired
 	Jobs           []*Job            `protobuf:"bytes,23,rep,name=jobs,proto3" json:"jobs,omitempty"`                                                                                                                        // that may have guests on the node
 	JobMemoryBytes map[string]uint64 `protobuf:"bytes,24,rep,name=job_memory_bytes,json=jobMemoryBytes,proto3" json:"job_memory_bytes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by the ID of a job: its limit on this node, if it has one
+	NumaNodes      uint32            `protobuf:"varint,25,opt,name=numa_nodes,json=numaNodes,proto3" json:"numa_nodes,omitempty"`                                                                                            // NUMA nodes with processors and memory; 0: the agent is too old to report it
+	HugePageBytes  uint64            `protobuf:"varint,26,opt,name=huge_page_bytes,json=hugePageBytes,proto3" json:"huge_page_bytes,omitempty"`                                                                              // size of the huge pages that guests can have; 0: there are none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5536,11 +5546,26 @@ func (x *NodeInfo) GetJobMemoryBytes() map[string]uint64 {
 	return nil
 }
 
+func (x *NodeInfo) GetNumaNodes() uint32 {
+	if x != nil {
+		return x.NumaNodes
+	}
+	return 0
+}
+
+func (x *NodeInfo) GetHugePageBytes() uint64 {
+	if x != nil {
+		return x.HugePageBytes
+	}
+	return 0
+}
+
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
 type QEMUSupport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MachineTypes  []string               `protobuf:"bytes,1,rep,name=machine_types,json=machineTypes,proto3" json:"machine_types,omitempty"` // including aliases
 	CpuModels     []string               `protobuf:"bytes,2,rep,name=cpu_models,json=cpuModels,proto3" json:"cpu_models,omitempty"`
+	Processors    []*Processor           `protobuf:"bytes,3,rep,name=processors,proto3" json:"processors,omitempty"` // one for each accelerator that works; none if the agent is too old
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5589,6 +5614,151 @@ func (x *QEMUSupport) GetCpuModels() []string {
 	return nil
 }
 
+func (x *QEMUSupport) GetProcessors() []*Processor {
+	if x != nil {
+		return x.Processors
+	}
+	return nil
+}
+
+// Processor describes what a node can offer to guests under one accelerator.
+type Processor struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Accel         string                 `protobuf:"bytes,1,opt,name=accel,proto3" json:"accel,omitempty"`                        // kvm or tcg
+	Features      []string               `protobuf:"bytes,2,rep,name=features,proto3" json:"features,omitempty"`                  // that a checkpoint can preserve, by their names in QEMU
+	Models        []*ProcessorModel      `protobuf:"bytes,3,rep,name=models,proto3" json:"models,omitempty"`                      // those that resemble the processor
+	PhysBits      uint32                 `protobuf:"varint,4,opt,name=phys_bits,json=physBits,proto3" json:"phys_bits,omitempty"` // width of physical addresses; 0: unknown, or no limit
+	TscHz         uint64                 `protobuf:"varint,5,opt,name=tsc_hz,json=tscHz,proto3" json:"tsc_hz,omitempty"`          // frequency of the invariant TSC; 0: guests cannot have one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Processor) Reset() {
+	*x = Processor{}
+	mi := &file_fermata_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Processor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Processor) ProtoMessage() {}
+
+func (x *Processor) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Processor.ProtoReflect.Descriptor instead.
+func (*Processor) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *Processor) GetAccel() string {
+	if x != nil {
+		return x.Accel
+	}
+	return ""
+}
+
+func (x *Processor) GetFeatures() []string {
+	if x != nil {
+		return x.Features
+	}
+	return nil
+}
+
+func (x *Processor) GetModels() []*ProcessorModel {
+	if x != nil {
+		return x.Models
+	}
+	return nil
+}
+
+func (x *Processor) GetPhysBits() uint32 {
+	if x != nil {
+		return x.PhysBits
+	}
+	return 0
+}
+
+func (x *Processor) GetTscHz() uint64 {
+	if x != nil {
+		return x.TscHz
+	}
+	return 0
+}
+
+// ProcessorModel compares a CPU model of QEMU with a Processor.
+type ProcessorModel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`   // with its version, e.g. EPYC-v1
+	Has           []byte                 `protobuf:"bytes,2,opt,name=has,proto3" json:"has,omitempty"`     // bit i%8 of byte i/8 is set if the model has Processor.features[i]
+	Lacks         []string               `protobuf:"bytes,3,rep,name=lacks,proto3" json:"lacks,omitempty"` // features of the model that the node cannot offer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProcessorModel) Reset() {
+	*x = ProcessorModel{}
+	mi := &file_fermata_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProcessorModel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProcessorModel) ProtoMessage() {}
+
+func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
+func (*ProcessorModel) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *ProcessorModel) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ProcessorModel) GetHas() []byte {
+	if x != nil {
+		return x.Has
+	}
+	return nil
+}
+
+func (x *ProcessorModel) GetLacks() []string {
+	if x != nil {
+		return x.Lacks
+	}
+	return nil
+}
+
 // Uplink joins a network to a bridge on one node of the cluster.
 type Uplink struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5602,7 +5772,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5614,7 +5784,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5627,7 +5797,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -5674,7 +5844,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5686,7 +5856,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5699,7 +5869,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -5770,7 +5940,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5952,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5965,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -5827,7 +5997,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5839,7 +6009,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5852,7 +6022,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -5889,7 +6059,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5901,7 +6071,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5914,7 +6084,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -5952,7 +6122,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5964,7 +6134,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5977,7 +6147,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -6002,7 +6172,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6014,7 +6184,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6027,7 +6197,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -6036,7 +6206,7 @@ type GuestSpec struct {
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Accel       string                 `protobuf:"bytes,2,opt,name=accel,proto3" json:"accel,omitempty"`     // kvm, tcg or auto
 	Machine     string                 `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"` // versioned machine type, e.g. pc-q35-7.2
-	Cpu         string                 `protobuf:"bytes,4,opt,name=cpu,proto3" json:"cpu,omitempty"`         // named CPU model
+	Cpu         string                 `protobuf:"bytes,4,opt,name=cpu,proto3" json:"cpu,omitempty"`         // named CPU model, optionally with flags
 	MemoryBytes uint64                 `protobuf:"varint,5,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	Vcpus       uint32                 `protobuf:"varint,6,opt,name=vcpus,proto3" json:"vcpus,omitempty"`
 	Kernel      string                 `protobuf:"bytes,7,opt,name=kernel,proto3" json:"kernel,omitempty"` // path on the node
@@ -6055,13 +6225,16 @@ type GuestSpec struct {
 	Hooks          *GuestHooks    `protobuf:"bytes,17,opt,name=hooks,proto3" json:"hooks,omitempty"`                                          // absent: none
 	Job            *Job           `protobuf:"bytes,18,opt,name=job,proto3" json:"job,omitempty"`                                              // in which the guest runs; absent: none
 	User           *User          `protobuf:"bytes,19,opt,name=user,proto3" json:"user,omitempty"`                                            // of that job; only the agent sets it
+	Topology       *Topology      `protobuf:"bytes,20,opt,name=topology,proto3" json:"topology,omitempty"`                                    // absent: one socket, with a core for each vCPU
+	Pin            bool           `protobuf:"varint,21,opt,name=pin,proto3" json:"pin,omitempty"`                                             // each vCPU has a processor of the node to itself, and memory is on the same NUMA node
+	HugePages      bool           `protobuf:"varint,22,opt,name=huge_pages,json=hugePages,proto3" json:"huge_pages,omitempty"`                // memory consists of huge pages
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +6246,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +6259,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -6222,6 +6395,96 @@ func (x *GuestSpec) GetUser() *User {
 	return nil
 }
 
+func (x *GuestSpec) GetTopology() *Topology {
+	if x != nil {
+		return x.Topology
+	}
+	return nil
+}
+
+func (x *GuestSpec) GetPin() bool {
+	if x != nil {
+		return x.Pin
+	}
+	return false
+}
+
+func (x *GuestSpec) GetHugePages() bool {
+	if x != nil {
+		return x.HugePages
+	}
+	return false
+}
+
+// Topology arranges the vCPUs of a guest. Their number is the product of the first three fields.
+type Topology struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sockets       uint32                 `protobuf:"varint,1,opt,name=sockets,proto3" json:"sockets,omitempty"`
+	Cores         uint32                 `protobuf:"varint,2,opt,name=cores,proto3" json:"cores,omitempty"`                          // per socket
+	Threads       uint32                 `protobuf:"varint,3,opt,name=threads,proto3" json:"threads,omitempty"`                      // per core
+	NumaNodes     uint32                 `protobuf:"varint,4,opt,name=numa_nodes,json=numaNodes,proto3" json:"numa_nodes,omitempty"` // which get equal shares of the cores and of the memory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Topology) Reset() {
+	*x = Topology{}
+	mi := &file_fermata_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Topology) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Topology) ProtoMessage() {}
+
+func (x *Topology) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Topology.ProtoReflect.Descriptor instead.
+func (*Topology) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *Topology) GetSockets() uint32 {
+	if x != nil {
+		return x.Sockets
+	}
+	return 0
+}
+
+func (x *Topology) GetCores() uint32 {
+	if x != nil {
+		return x.Cores
+	}
+	return 0
+}
+
+func (x *Topology) GetThreads() uint32 {
+	if x != nil {
+		return x.Threads
+	}
+	return 0
+}
+
+func (x *Topology) GetNumaNodes() uint32 {
+	if x != nil {
+		return x.NumaNodes
+	}
+	return 0
+}
+
 // User holds the credentials of a user on a node.
 type User struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6234,7 +6497,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6246,7 +6509,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6259,7 +6522,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *User) GetUid() uint32 {
@@ -6297,7 +6560,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6572,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6585,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -6371,7 +6634,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6646,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6659,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -6448,7 +6711,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6723,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6736,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -6582,7 +6845,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6594,7 +6857,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6607,7 +6870,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *NICSpec) GetName() string {
@@ -6659,7 +6922,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6671,7 +6934,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6684,7 +6947,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Peer) GetNode() string {
@@ -6719,7 +6982,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +6994,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +7007,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -6782,7 +7045,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +7057,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6807,7 +7070,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -6892,7 +7155,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +7167,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7180,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -6945,7 +7208,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6957,7 +7220,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6970,7 +7233,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -7012,7 +7275,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7024,7 +7287,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7037,7 +7300,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -7109,7 +7372,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7384,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7397,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -7168,7 +7431,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7443,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7456,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -7219,7 +7482,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7494,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7507,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -7264,7 +7527,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7276,7 +7539,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7289,7 +7552,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -7315,7 +7578,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7590,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7603,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -7360,7 +7623,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7635,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7648,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -7410,7 +7673,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7685,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7698,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -7450,7 +7713,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7462,7 +7725,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7738,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -7520,7 +7783,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7532,7 +7795,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7545,7 +7808,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -7626,7 +7889,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7901,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7914,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 type CutRoundRequest struct {
@@ -7663,7 +7926,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7938,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7688,7 +7951,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -7706,7 +7969,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +7981,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +7994,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 type PersistRoundRequest struct {
@@ -7743,7 +8006,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7755,7 +8018,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7768,7 +8031,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -7789,7 +8052,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +8064,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +8077,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -7854,7 +8117,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7866,7 +8129,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7879,7 +8142,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -7949,7 +8212,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7961,7 +8224,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7974,7 +8237,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -8040,7 +8303,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8315,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8065,7 +8328,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -8117,7 +8380,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8129,7 +8392,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8142,7 +8405,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -8190,7 +8453,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8202,7 +8465,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8215,7 +8478,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -8240,7 +8503,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8515,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8528,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -8532,7 +8795,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
-	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xbe\x03\n" +
+	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xdf\x03\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -8548,7 +8811,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06reason\x18\v \x01(\tR\x06reason\x12\"\n" +
 	"\rended_unix_ns\x18\f \x01(\x03R\vendedUnixNs\x12,\n" +
 	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\x12/\n" +
-	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\"\xe0\x03\n" +
+	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\x12\x1f\n" +
+	"\vpinned_cpus\x18\x0f \x03(\rR\n" +
+	"pinnedCpus\"\xe0\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -8703,7 +8968,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xc4\a\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x8b\b\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -8729,14 +8994,30 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06cordon\x18\x15 \x01(\tR\x06cordon\x12\x1a\n" +
 	"\bisolated\x18\x16 \x03(\tR\bisolated\x12#\n" +
 	"\x04jobs\x18\x17 \x03(\v2\x0f.fermata.v1.JobR\x04jobs\x12R\n" +
-	"\x10job_memory_bytes\x18\x18 \x03(\v2(.fermata.v1.NodeInfo.JobMemoryBytesEntryR\x0ejobMemoryBytes\x1aA\n" +
+	"\x10job_memory_bytes\x18\x18 \x03(\v2(.fermata.v1.NodeInfo.JobMemoryBytesEntryR\x0ejobMemoryBytes\x12\x1d\n" +
+	"\n" +
+	"numa_nodes\x18\x19 \x01(\rR\tnumaNodes\x12&\n" +
+	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"Q\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x88\x01\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
-	"cpu_models\x18\x02 \x03(\tR\tcpuModels\"{\n" +
+	"cpu_models\x18\x02 \x03(\tR\tcpuModels\x125\n" +
+	"\n" +
+	"processors\x18\x03 \x03(\v2\x15.fermata.v1.ProcessorR\n" +
+	"processors\"\xa5\x01\n" +
+	"\tProcessor\x12\x14\n" +
+	"\x05accel\x18\x01 \x01(\tR\x05accel\x12\x1a\n" +
+	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x122\n" +
+	"\x06models\x18\x03 \x03(\v2\x1a.fermata.v1.ProcessorModelR\x06models\x12\x1b\n" +
+	"\tphys_bits\x18\x04 \x01(\rR\bphysBits\x12\x15\n" +
+	"\x06tsc_hz\x18\x05 \x01(\x04R\x05tscHz\"L\n" +
+	"\x0eProcessorModel\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03has\x18\x02 \x01(\fR\x03has\x12\x14\n" +
+	"\x05lacks\x18\x03 \x03(\tR\x05lacks\"{\n" +
 	"\x06Uplink\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06bridge\x18\x02 \x01(\tR\x06bridge\x12-\n" +
@@ -8769,7 +9050,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xef\x04\n" +
+	"\x0fDescribeRequest\"\xd2\x05\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -8792,7 +9073,17 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fwatchdog_device\x18\x10 \x01(\bR\x0ewatchdogDevice\x12,\n" +
 	"\x05hooks\x18\x11 \x01(\v2\x16.fermata.v1.GuestHooksR\x05hooks\x12!\n" +
 	"\x03job\x18\x12 \x01(\v2\x0f.fermata.v1.JobR\x03job\x12$\n" +
-	"\x04user\x18\x13 \x01(\v2\x10.fermata.v1.UserR\x04user\"B\n" +
+	"\x04user\x18\x13 \x01(\v2\x10.fermata.v1.UserR\x04user\x120\n" +
+	"\btopology\x18\x14 \x01(\v2\x14.fermata.v1.TopologyR\btopology\x12\x10\n" +
+	"\x03pin\x18\x15 \x01(\bR\x03pin\x12\x1d\n" +
+	"\n" +
+	"huge_pages\x18\x16 \x01(\bR\thugePages\"s\n" +
+	"\bTopology\x12\x18\n" +
+	"\asockets\x18\x01 \x01(\rR\asockets\x12\x14\n" +
+	"\x05cores\x18\x02 \x01(\rR\x05cores\x12\x18\n" +
+	"\athreads\x18\x03 \x01(\rR\athreads\x12\x1d\n" +
+	"\n" +
+	"numa_nodes\x18\x04 \x01(\rR\tnumaNodes\"B\n" +
 	"\x04User\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
 	"\x03gid\x18\x02 \x01(\rR\x03gid\x12\x16\n" +
@@ -9067,7 +9358,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 109)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -9144,54 +9435,57 @@ var file_fermata_proto_goTypes = []any{
 	(*Damage)(nil),                  // 72: fermata.v1.Damage
 	(*NodeInfo)(nil),                // 73: fermata.v1.NodeInfo
 	(*QEMUSupport)(nil),             // 74: fermata.v1.QEMUSupport
-	(*Uplink)(nil),                  // 75: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 76: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 77: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 78: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 79: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 80: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 81: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 82: fermata.v1.GuestSpec
-	(*User)(nil),                    // 83: fermata.v1.User
-	(*GuestHooks)(nil),              // 84: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 85: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 86: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 87: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 88: fermata.v1.Peer
-	(*PeerCard)(nil),                // 89: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 90: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 91: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 92: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 93: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 94: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 95: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 96: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 97: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 98: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 99: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 100: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 101: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 102: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 103: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 104: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 105: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 106: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 107: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 108: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 109: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 110: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 111: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 112: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 113: fermata.v1.FinishRoundReply
-	nil,                             // 114: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 115: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 116: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 117: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*Processor)(nil),               // 75: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 76: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 77: fermata.v1.Uplink
+	(*UplinkStatus)(nil),            // 78: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 79: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 80: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 81: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 82: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 83: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 84: fermata.v1.GuestSpec
+	(*Topology)(nil),                // 85: fermata.v1.Topology
+	(*User)(nil),                    // 86: fermata.v1.User
+	(*GuestHooks)(nil),              // 87: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 88: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 89: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 90: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 91: fermata.v1.Peer
+	(*PeerCard)(nil),                // 92: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 93: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 94: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 95: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 96: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 97: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 98: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 99: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 100: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 101: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 102: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 103: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 104: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 105: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 106: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 107: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 108: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 109: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 110: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 111: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 112: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 113: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 114: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 115: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 116: fermata.v1.FinishRoundReply
+	nil,                             // 117: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 118: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 119: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 120: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	63,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	114, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	117, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -9202,7 +9496,7 @@ var file_fermata_proto_depIdxs = []int32{
 	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	66,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	115, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	118, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	73,  // 15: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	46,  // 16: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
@@ -9218,7 +9512,7 @@ var file_fermata_proto_depIdxs = []int32{
 	45,  // 26: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	5,   // 27: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
 	64,  // 28: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	76,  // 29: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	78,  // 29: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
 	64,  // 30: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	26,  // 31: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	5,   // 32: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
@@ -9227,7 +9521,7 @@ var file_fermata_proto_depIdxs = []int32{
 	6,   // 35: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
 	65,  // 36: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	7,   // 37: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	116, // 38: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	119, // 38: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
 	67,  // 39: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	2,   // 40: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	68,  // 41: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -9235,143 +9529,146 @@ var file_fermata_proto_depIdxs = []int32{
 	68,  // 43: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
 	72,  // 44: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
 	64,  // 45: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	76,  // 46: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	78,  // 46: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
 	74,  // 47: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	9,   // 48: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	117, // 49: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	8,   // 50: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	75,  // 51: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	73,  // 52: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	80,  // 53: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	79,  // 54: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	79,  // 55: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	80,  // 56: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	86,  // 57: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	87,  // 58: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	85,  // 59: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	84,  // 60: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	9,   // 61: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	83,  // 62: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	111, // 63: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	89,  // 64: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	80,  // 65: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	82,  // 66: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	88,  // 67: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	109, // 68: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	75,  // 69: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 70: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 71: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	90,  // 72: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	94,  // 73: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	80,  // 74: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	80,  // 75: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	64,  // 76: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	80,  // 77: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	80,  // 78: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	101, // 79: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 80: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 81: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	101, // 82: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	101, // 83: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	108, // 84: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	109, // 85: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	67,  // 86: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	111, // 87: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	85,  // 88: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	110, // 89: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	94,  // 90: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	101, // 91: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 92: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 93: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 94: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 95: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 96: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 97: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 98: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 99: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 100: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 101: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 102: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 103: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 104: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 105: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 106: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 107: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 108: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	42,  // 109: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	43,  // 110: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	44,  // 111: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	47,  // 112: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	49,  // 113: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	53,  // 114: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	55,  // 115: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	56,  // 116: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	57,  // 117: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	59,  // 118: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 119: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 120: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 121: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	77,  // 122: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	81,  // 123: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	91,  // 124: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	90,  // 125: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	95,  // 126: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	97,  // 127: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	99,  // 128: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	57,  // 129: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	59,  // 130: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	102, // 131: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	104, // 132: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	106, // 133: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	112, // 134: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	63,  // 135: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 136: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	63,  // 137: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	62,  // 138: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	62,  // 139: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 140: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	63,  // 141: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	63,  // 142: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	62,  // 143: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	52,  // 144: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 145: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 146: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	66,  // 147: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	62,  // 148: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 149: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	62,  // 150: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	41,  // 151: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	73,  // 152: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	73,  // 153: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	62,  // 154: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	48,  // 155: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	50,  // 156: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	54,  // 157: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	52,  // 158: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	52,  // 159: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	58,  // 160: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	60,  // 161: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	62,  // 162: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 163: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 164: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	78,  // 165: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	73,  // 166: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	92,  // 167: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	93,  // 168: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	96,  // 169: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	98,  // 170: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	100, // 171: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	58,  // 172: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	60,  // 173: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	103, // 174: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	105, // 175: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	107, // 176: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	113, // 177: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	135, // [135:178] is the sub-list for method output_type
-	92,  // [92:135] is the sub-list for method input_type
-	92,  // [92:92] is the sub-list for extension type_name
-	92,  // [92:92] is the sub-list for extension extendee
-	0,   // [0:92] is the sub-list for field type_name
+	120, // 49: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	75,  // 50: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	76,  // 51: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	8,   // 52: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	77,  // 53: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	73,  // 54: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	82,  // 55: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	81,  // 56: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	81,  // 57: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	82,  // 58: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	89,  // 59: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	90,  // 60: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	88,  // 61: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	87,  // 62: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	9,   // 63: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	86,  // 64: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	85,  // 65: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	114, // 66: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	92,  // 67: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	82,  // 68: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	84,  // 69: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	91,  // 70: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	112, // 71: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	77,  // 72: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 73: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 74: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	93,  // 75: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	97,  // 76: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	82,  // 77: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	82,  // 78: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	64,  // 79: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	82,  // 80: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	82,  // 81: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	104, // 82: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 83: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 84: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	104, // 85: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	104, // 86: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	111, // 87: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	112, // 88: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	67,  // 89: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	114, // 90: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	88,  // 91: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	113, // 92: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	97,  // 93: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	104, // 94: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 95: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 96: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 97: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 98: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 99: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 100: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 101: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 102: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 103: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 104: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 105: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 106: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 107: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 108: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 109: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 110: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 111: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	42,  // 112: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	43,  // 113: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	44,  // 114: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	47,  // 115: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	49,  // 116: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	53,  // 117: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	55,  // 118: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	56,  // 119: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	57,  // 120: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	59,  // 121: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 122: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 123: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 124: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	79,  // 125: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	83,  // 126: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	94,  // 127: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	93,  // 128: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	98,  // 129: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	100, // 130: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	102, // 131: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	57,  // 132: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	59,  // 133: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	105, // 134: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	107, // 135: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	109, // 136: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	115, // 137: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	63,  // 138: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 139: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	63,  // 140: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	62,  // 141: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	62,  // 142: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 143: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	63,  // 144: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	63,  // 145: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	62,  // 146: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	52,  // 147: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 148: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 149: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	66,  // 150: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	62,  // 151: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 152: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	62,  // 153: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	41,  // 154: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	73,  // 155: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	73,  // 156: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	62,  // 157: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	48,  // 158: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	50,  // 159: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	54,  // 160: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	52,  // 161: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	52,  // 162: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	58,  // 163: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	60,  // 164: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	62,  // 165: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 166: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 167: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	80,  // 168: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	73,  // 169: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	95,  // 170: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	96,  // 171: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	99,  // 172: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	101, // 173: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	103, // 174: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	58,  // 175: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	60,  // 176: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	106, // 177: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	108, // 178: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	110, // 179: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	116, // 180: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	138, // [138:181] is the sub-list for method output_type
+	95,  // [95:138] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -9393,7 +9690,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   109,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
