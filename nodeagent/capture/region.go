@@ -10,6 +10,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/object"
+	"fermata/vmm"
 	"fermata/vmm/descriptor"
 	"fermata/vmm/uffd"
 )
@@ -33,6 +34,9 @@ type region struct {
 	size   int64    // immutable
 	unit   int64    // size of the smallest piece that can be protected by itself, in bytes; immutable
 	chunks []chunk  // the slice itself is immutable
+
+	anonymous bool // the block is not a mapping of a file; immutable
+	protected int  // number of leading chunks that were protected once; owned by the caller of Tracker.Arm
 }
 
 // chunk is the state of one chunk of a region.
@@ -55,6 +59,7 @@ type chunk struct {
 	seen      uint64 // number of that cut, or 0; guarded by mu
 	changed   bool   // the chunk may have been written to since the cut's base; guarded by mu
 	capturing bool   // the cut takes the chunk and has not swept it yet; guarded by mu
+	settled   bool   // the cut does not depend on the protection of the chunk any more; guarded by mu
 	saved     bitmap // units whose content at the cut was saved or swept; guarded by mu
 	blocked   bitmap // units with blocked writers; guarded by mu
 	images    int32  // first slot with a pre-image, or noSlot; guarded by mu
@@ -71,6 +76,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 		ch.seen = c.number
 		ch.changed = ch.touched > c.base
 		ch.capturing = ch.changed || c.full && ch.data
+		ch.settled = false
 		ch.saved, ch.blocked, ch.images = bitmap{}, bitmap{}, noSlot
 	}
 	return ch.capturing && !c.ended.Load()
@@ -78,6 +84,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 
 func newRegion(b Block, m uffd.Mapping) *region {
 	r := &region{name: b.Name, file: b.File, base: b.Offset, addr: m.Addr, size: b.Size, unit: max(int64(m.PageBytes), pageBytes)}
+	r.anonymous = vmm.Memory{Addr: b.Addr, Offset: b.Offset}.OfProcess()
 	r.chunks = make([]chunk, object.LeafCount(b.Size))
 	for i := range r.chunks {
 		r.chunks[i].images = noSlot
@@ -91,6 +98,9 @@ func (r *region) chunkExtent(i int) extent.Extent {
 	return extent.Extent{Off: off, Len: min(chunkBytes, r.size-off)}
 }
 
+// unitCount returns the number of units in chunk i.
+func (r *region) unitCount(i int) int { return int(r.chunkExtent(i).Len / r.unit) }
+
 // units returns the addresses, in the guest's process, of n units of chunk i, beginning with first.
 func (r *region) units(i, first, n int) uffd.Range {
 	return uffd.Range{Addr: r.addr + uint64(i)*chunkBytes + uint64(first)*uint64(r.unit), Len: uint64(n) * uint64(r.unit)}
@@ -100,8 +110,7 @@ func (r *region) units(i, first, n int) uffd.Range {
 func (r *region) around(i, unit int, step int64) (first, n int) {
 	per := max(int(step/r.unit), 1)
 	first = unit / per * per
-	last := int(r.chunkExtent(i).Len / r.unit)
-	return first, min(per, last-first)
+	return first, min(per, r.unitCount(i)-first)
 }
 
 // readFor is like read, but returns zeros for memory that is hidden from c, without reading it.

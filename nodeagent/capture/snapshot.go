@@ -39,6 +39,8 @@ type Snapshot struct {
 	ending sync.Once
 	ended  atomic.Bool // the cut has ended; set before blocked writers are released
 
+	loss atomic.Pointer[error] // the first loss of protection that spoils the cut, or nil
+
 	faults  atomic.Uint64 // number of write faults
 	longest atomic.Int64  // longest wait of a write, in nanoseconds
 	taken   atomic.Int64  // size of what the sweep has to read, in bytes
@@ -137,8 +139,8 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 			c.copied += ref.region.unit
 		}
 		if n > 0 {
-			if err := t.fd.Protect(ref.region.units(ref.index, first, n)); err != nil {
-				return fmt.Errorf("protect memory %s: %w", ref.region.name, err)
+			if err := t.protect(ref, first, n); err != nil {
+				return err
 			}
 			ch.open.remove(first, n)
 		}
@@ -305,13 +307,29 @@ func (t *Tracker) letGo(c *Snapshot, ref chunkRef) error {
 }
 
 // Whole implements Instant. It returns nil if everything that was read belongs to the cut.
-func (c *Snapshot) Whole(context.Context) error {
+// It reads the page tables of all memory that was not swept.
+func (c *Snapshot) Whole(ctx context.Context) error {
+	err := c.verifyRest(ctx)
+	if spoilt := c.spoilt(); spoilt != nil {
+		return spoilt
+	}
+	return err
+}
+
+// spoilt returns why the cut cannot be used, as far as that is known, or nil.
+func (c *Snapshot) spoilt() error {
 	if c.ended.Load() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.err
 	}
-	return c.tracker.Check()
+	if err := c.tracker.Check(); err != nil { // first, because it explains a loss
+		return err
+	}
+	if loss := c.loss.Load(); loss != nil {
+		return *loss
+	}
+	return nil
 }
 
 // Close ends the cut and frees its memory. Reading a Source then fails.

@@ -96,6 +96,9 @@ func (s *Source) ReadAt(p []byte, off int64) (int, error) {
 		if err := s.sweep(p[done:done+n], off); err != nil {
 			return done, err
 		}
+		if s.cut.loss.Load() != nil {
+			return done, s.cut.spoilt()
+		}
 		done, off = done+n, off+int64(n)
 	}
 	if done < len(p) {
@@ -128,6 +131,10 @@ func (s *Source) sweep(p []byte, off int64) error {
 	unit := s.region.unit
 	begin := off - int64(ref.index)*chunkBytes
 	end := begin + int64(len(p))
+	// What was read belongs to the cut if it is still protected after the read.
+	if err := s.cut.verify(ref, ch, int(begin/unit), int((end+unit-1)/unit-begin/unit)); err != nil {
+		return err
+	}
 	s.overlay(ch, p, begin)
 	// Only whole units count as swept. The rest of a unit is still to be read, so it must not
 	// change.
@@ -140,7 +147,7 @@ func (s *Source) sweep(p []byte, off int64) error {
 		}
 	}
 	if s.swept(ref, ch) {
-		ch.capturing = false
+		ch.capturing, ch.settled = false, true
 	}
 	if open.empty() {
 		return nil
@@ -162,8 +169,7 @@ func (s *Source) sweep(p []byte, off int64) error {
 //
 // Preconditions: the chunk is locked.
 func (s *Source) swept(ref chunkRef, ch *chunk) bool {
-	units := int(s.region.chunkExtent(ref.index).Len / s.region.unit)
-	return ch.saved.count() == units && ch.images == noSlot
+	return ch.saved.count() == s.region.unitCount(ref.index) && ch.images == noSlot
 }
 
 // overlay replaces the units in p that have a pre-image by that pre-image. p was read from the chunk

@@ -50,6 +50,8 @@ type Block struct {
 //	          ▲       the guest is paused            │
 //	          └──────────────────────────────────────┘
 //
+// The kernel can drop the protection of a page without notice; see protection.go.
+//
 // Only Snapshot.Keep makes the Tracker forget what was written. If a checkpoint fails, the next one just
 // has to read more.
 //
@@ -68,18 +70,18 @@ type Tracker struct {
 	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
 	cuts  atomic.Uint64            // number of cuts so far
 	armed atomic.Bool              // a cut is near, so that faults open only captureStep
+	lossy atomic.Bool              // a cut has found memory without its protection
 
 	// serving is held for reading while a fault is handled. A cut holds it for writing while it
 	// becomes the newest one.
 	serving sync.RWMutex
 
 	// Owned by the goroutine that calls Arm and Snapshot:
-	protected bool       // all memory has been protected once
-	base      uint64     // number of the cut that is the baseline, or 0
-	hidden    Hidden     // hidden memory of that cut
-	full      bool       // the next cut takes all memory
-	pool      *pool      // pre-images of the next cut; nil before Arm
-	spare     []chunkRef // buffer for the next takeOpen
+	base   uint64     // number of the cut that is the baseline, or 0
+	hidden Hidden     // hidden memory of that cut
+	full   bool       // the next cut takes all memory
+	pool   *pool      // pre-images of the next cut; nil before Arm
+	spare  []chunkRef // buffer for the next takeOpen
 
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
@@ -190,14 +192,14 @@ func (t *Tracker) Held() (fd int, ranges []uffd.Range) {
 }
 
 // Check returns an error if tracking has ended, or if the watchdog has removed the protection, so
-// that writes went unnoticed. To find out, it protects one page of each block, which may cost the
+// that writes went unnoticed. To find out, it may protect one page of each block, which costs the
 // guest one fault.
 func (t *Tracker) Check() error {
 	if err := t.Err(); err != nil {
 		return err
 	}
 	for _, r := range t.regions {
-		if err := t.fd.Protect(r.units(0, 0, 1)); err != nil {
+		if err := t.checkRegistered(r); err != nil {
 			err = fmt.Errorf("memory %s: %w", r.name, err)
 			t.fail(err)
 			return err
@@ -228,8 +230,9 @@ func (t *Tracker) fail(err error) {
 // do. If full is set, the cut takes all memory, not only what was written since the last cut that
 // was kept. If no cut was kept, it always takes all memory.
 //
-// The first time, it takes about 50 ms per GiB (experiments/pause). Later, its cost is proportional
-// to what was written.
+// The first time, it takes about 50 ms per GiB (experiments/pause). If it is interrupted, the next call
+// continues from there. Later, its cost is proportional to what was written, plus 3 ms per GiB of
+// anonymous memory.
 //
 // On error either ctx or the tracking has ended. Err tells them apart.
 func (t *Tracker) Arm(ctx context.Context, full bool) error {
@@ -241,13 +244,14 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	}
 	t.pool.warm(warmBytes)
 	t.full = full || t.base == 0
+	if err := t.openExposed(ctx); err != nil {
+		return err
+	}
+	if err := t.protectRest(ctx); err != nil {
+		return err
+	}
 	t.armed.Store(true)
-	if !t.protected {
-		if err := t.protectAll(ctx); err != nil {
-			return err
-		}
-		t.protected = true
-	} else if err := t.protectOpen(ctx); err != nil {
+	if err := t.protectOpen(ctx); err != nil {
 		return err
 	}
 	if !t.full {
@@ -269,25 +273,6 @@ func (t *Tracker) unit() int64 {
 		unit = max(unit, r.unit)
 	}
 	return unit
-}
-
-// protectBytes bounds how much memory one call protects the first time. During the call, the
-// process cannot map memory, and the guest's faults are not handled.
-const protectBytes = 4 << 20
-
-func (t *Tracker) protectAll(ctx context.Context) error {
-	for _, r := range t.regions {
-		for off := int64(0); off < r.size; off += protectBytes {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			piece := uffd.Range{Addr: r.addr + uint64(off), Len: uint64(min(protectBytes, r.size-off))}
-			if err := t.fd.Protect(piece); err != nil {
-				return fmt.Errorf("protect memory %s: %w", r.name, err)
-			}
-		}
-	}
-	return nil
 }
 
 // Rearm protects again what was written since Arm, if that is more than a cut copies during the
@@ -340,8 +325,8 @@ func (t *Tracker) protectOpen(ctx context.Context) error {
 func (t *Tracker) protectUnits(ref chunkRef, ch *chunk) error {
 	ch.listed = false
 	for first, n := range ch.open.runs() {
-		if err := t.fd.Protect(ref.region.units(ref.index, first, n)); err != nil {
-			return fmt.Errorf("protect memory %s: %w", ref.region.name, err)
+		if err := t.protect(ref, first, n); err != nil {
+			return err
 		}
 	}
 	ch.open = bitmap{}
@@ -441,6 +426,11 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 		first, n = ref.region.around(ref.index, unit, captureStep)
 	default:
 		first, n = ref.region.around(ref.index, unit, trackStep)
+	}
+	if c != nil {
+		if err := c.verify(ref, ch, first, n); err != nil { // once the units are open, a loss does not show
+			return err
+		}
 	}
 	if err := t.openUnits(ref, ch, first, n); err != nil {
 		return err

@@ -361,6 +361,9 @@ func captureFault(err error) error {
 		return fault.Wrap(fault.Deadline, err, "capture")
 	case errors.Is(err, uffd.ErrRevoked):
 		return fault.Wrap(fault.Aborted, err, "writes were not tracked while the agent hung")
+	case errors.Is(err, capture.ErrExposed):
+		return fault.WithHint(fault.Wrap(fault.Aborted, err, ""),
+			"take the checkpoint again while the guest's balloon stays as it is, or use --mode stop")
 	case errors.Is(err, repository.ErrDiverged):
 		return fmt.Errorf("audit: a write was not tracked: %w", err)
 	case errors.Is(err, repository.ErrBaseGone):

@@ -78,6 +78,9 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := m.greet(ctx); err != nil {
 		return nil, err
 	}
+	if err := state.takeBackRAM(); err != nil {
+		return nil, err
+	}
 	return m, nil
 }
 

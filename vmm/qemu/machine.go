@@ -99,6 +99,9 @@ func Attach(ctx context.Context, s State) (*Machine, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("attach to guest %s: %w", s.Config.Name, err), m.Detach())
 	}
+	if err := s.takeBackRAM(); err != nil {
+		return nil, errors.Join(fmt.Errorf("attach to guest %s: %w", s.Config.Name, err), m.Detach())
+	}
 	m.tidyDisks(ctx)
 	return m, nil
 }
@@ -148,7 +151,7 @@ func (m *Machine) PID() int { return m.proc.PID() }
 func (m *Machine) ConsolePath() string { return m.state.ConsolePath }
 
 // Memory implements vmm.Machine.
-func (m *Machine) Memory() []vmm.Memory { return slices.Clone(m.devices.Memory) }
+func (m *Machine) Memory() []vmm.Memory { return m.owner.reach(slices.Clone(m.devices.Memory)) }
 
 // Fingerprint returns the machine's Fingerprint, including the version of the running
 // QEMU and the CPU features that the guest lacks.

@@ -20,6 +20,8 @@ import (
 type owner interface {
 	// saving returns the parameters for saving and loading device state.
 	saving(mon *monitor.Monitor) devstate.Machine
+	// reach corrects the paths of the machine's memory if its files have been removed.
+	reach(memory []vmm.Memory) []vmm.Memory
 	// disks returns the machine's disks.
 	disks(mon *monitor.Monitor) disk.Config
 	// refresh enters the machine's current devices and disks into its Fingerprint.
@@ -119,6 +121,8 @@ func (o adopted) saving(mon *monitor.Monitor) devstate.Machine {
 	}
 	return m
 }
+
+func (adopted) reach(memory []vmm.Memory) []vmm.Memory { return memory }
 
 func (o adopted) disks(mon *monitor.Monitor) disk.Config {
 	return disk.Config{Monitor: mon, Others: true, Socket: o.Config.disksPath()}

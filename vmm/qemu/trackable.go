@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"fermata/vmm"
 	"fermata/vmm/qemu/hardware"
@@ -28,8 +29,14 @@ func (m *Machine) Trackable(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("%w: %w", vmm.ErrUntrackable, err))
 		}
 	}
-	refuse(uffd.Probe())
-	for _, mem := range m.Memory() {
+	memory := m.Memory()
+	if slices.ContainsFunc(memory, vmm.Memory.OfProcess) {
+		refuse(uffd.ProbeAnonymous())
+	}
+	if slices.ContainsFunc(memory, func(mem vmm.Memory) bool { return !mem.OfProcess() }) {
+		refuse(uffd.ProbeShared())
+	}
+	for _, mem := range memory {
 		refuse(ramblock.Steady(mem, m.PID()))
 	}
 	version, err := m.monitor.Version(ctx)

@@ -1,6 +1,6 @@
 // Package uffd write-protects memory of another process, and reports the writes that
-// hit the protection. It uses userfaultfd (userfaultfd(2), ioctl_userfaultfd(2), Linux
-// 5.19 for shared memory).
+// hit the protection. It uses userfaultfd (userfaultfd(2), ioctl_userfaultfd(2)), and checks
+// the result in the process's page tables. Anonymous memory needs Linux 5.14, and shared memory 5.19.
 //
 // The other process itself creates the descriptor (Take, package inject), but then only
 // the caller holds it. When the caller dies, the kernel drops all protection and wakes
@@ -43,11 +43,13 @@ func (r Range) String() string { return fmt.Sprintf("[%#x,+%#x)", r.Addr, r.Len)
 //
 // Concurrency: all methods may be called from any goroutine, but only one may call Serve.
 type FD struct {
+	pid     int // of the protected process
 	process int // pidfd of the protected process; -1 for our own
 
-	mu     sync.RWMutex // held for reading during an ioctl, so that the descriptor cannot be closed and reused
-	file   int          // guarded by mu; -1 once closed
-	wakeFD int          // guarded by mu; an eventfd that ends Serve
+	mu      sync.RWMutex // held for reading during an ioctl, so that the descriptor cannot be closed and reused
+	file    int          // guarded by mu; -1 once closed
+	wakeFD  int          // guarded by mu; an eventfd that ends Serve
+	pagemap int          // guarded by mu; the page tables of the protected process
 
 	stop    sync.Once
 	serving sync.Mutex // held by Serve
@@ -83,7 +85,7 @@ func Take(ctx context.Context, p Process) (*FD, error) {
 	}
 	switch {
 	case err == nil:
-		return newFD(file, process)
+		return newFD(file, p.PID, process)
 	case errors.Is(err, unix.EPERM):
 		err = fmt.Errorf("the process may not create a userfaultfd that handles faults in the kernel:"+
 			" set vm.unprivileged_userfaultfd to 1, run it with CAP_SYS_PTRACE, or use Linux 6.1 with /dev/userfaultfd: %w", err)
@@ -143,13 +145,16 @@ func New() (*FD, error) {
 	if errno != 0 {
 		return nil, os.NewSyscallError("userfaultfd", errno)
 	}
-	return newFD(int(file), -1)
+	return newFD(int(file), os.Getpid(), -1)
 }
 
 // newFD takes ownership of file and process.
-func newFD(file, process int) (*FD, error) {
-	u := &FD{process: process, file: file, wakeFD: -1}
+func newFD(file, pid, process int) (*FD, error) {
+	u := &FD{pid: pid, process: process, file: file, wakeFD: -1, pagemap: -1}
 	err := enable(file)
+	if err == nil {
+		u.pagemap, err = openPagemap(pid)
+	}
 	if err == nil {
 		if u.wakeFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
 			err = os.NewSyscallError("eventfd", err)
@@ -192,7 +197,7 @@ func Revoke(holder, fd int, ranges []Range) error {
 	if err != nil {
 		return fmt.Errorf("revoke userfaultfd of process %d: %w", holder, err)
 	}
-	copied := &FD{process: -1, file: file, wakeFD: -1}
+	copied := &FD{process: -1, file: file, wakeFD: -1, pagemap: -1}
 	var errs []error
 	for _, r := range ranges {
 		errs = append(errs, copied.Unregister(r))
@@ -200,8 +205,8 @@ func Revoke(holder, fd int, ranges []Range) error {
 	return errors.Join(errs...)
 }
 
-// Protect write-protects the range, including pages that do not exist yet. Once it has
-// returned, every write to the range causes a fault.
+// Protect write-protects the range. Once it has returned, every write to the range causes a fault.
+// In shared memory, that includes pages that do not exist yet. For anonymous memory, see ProtectAnonymous.
 func (u *FD) Protect(r Range) error {
 	return u.do("protect", r, func(file int, r Range) error { return writeProtect(file, r, true) })
 }
@@ -263,7 +268,7 @@ func (u *FD) Close() error {
 // Preconditions: nobody else uses u.
 func (u *FD) closeFiles() error {
 	var errs []error
-	for _, fd := range []*int{&u.file, &u.wakeFD, &u.process} {
+	for _, fd := range []*int{&u.file, &u.wakeFD, &u.pagemap, &u.process} {
 		if *fd >= 0 {
 			errs = append(errs, unix.Close(*fd))
 		}

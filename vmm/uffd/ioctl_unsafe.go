@@ -18,11 +18,10 @@ const (
 	ioctlRegister     = 0xc020aa00 // UFFDIO_REGISTER
 	ioctlUnregister   = 0x8010aa01 // UFFDIO_UNREGISTER
 	ioctlWake         = 0x8010aa02 // UFFDIO_WAKE
+	ioctlCopy         = 0xc028aa03 // UFFDIO_COPY
 	ioctlWriteProtect = 0xc018aa06 // UFFDIO_WRITEPROTECT
 
-	featureWriteProtect = 1 << 0  // UFFD_FEATURE_PAGEFAULT_FLAG_WP
-	featureShared       = 1 << 12 // UFFD_FEATURE_WP_HUGETLBFS_SHMEM
-	featureUnpopulated  = 1 << 13 // UFFD_FEATURE_WP_UNPOPULATED
+	featureWriteProtect = 1 << 0 // UFFD_FEATURE_PAGEFAULT_FLAG_WP
 
 	modeRegisterWP     = 1 << 1 // UFFDIO_REGISTER_MODE_WP
 	modeWriteProtectWP = 1 << 0 // UFFDIO_WRITEPROTECT_MODE_WP
@@ -40,6 +39,11 @@ type registerArgument struct {
 
 type rangeArgument struct{ addr, len uint64 }
 
+type copyArgument struct {
+	to, from, len uint64
+	mode, copied  uint64
+}
+
 type writeProtectArgument struct {
 	addr, len uint64
 	mode      uint64
@@ -55,23 +59,14 @@ type message struct {
 	_       [4]byte
 }
 
-// enable enables the features that this package needs. It fails if the kernel lacks one.
+// enable enables write protection, or fails if the kernel has none. Which types of memory the kernel
+// can protect shows when they are registered.
 func enable(file int) error {
-	a := apiArgument{api: apiVersion, features: featureWriteProtect | featureShared | featureUnpopulated}
+	a := apiArgument{api: apiVersion, features: featureWriteProtect}
 	if err := ioctl(file, ioctlAPI, unsafe.Pointer(&a)); err != nil {
 		return os.NewSyscallError("UFFDIO_API", err)
 	}
 	return nil
-}
-
-// features returns all features of the kernel. The descriptor cannot be used for anything
-// else afterwards.
-func features(file int) (uint64, error) {
-	a := apiArgument{api: apiVersion}
-	if err := ioctl(file, ioctlAPI, unsafe.Pointer(&a)); err != nil {
-		return 0, os.NewSyscallError("UFFDIO_API", err)
-	}
-	return a.features, nil
 }
 
 func register(file int, r Range) error {
@@ -104,6 +99,16 @@ func writeProtect(file int, r Range, protect bool) error {
 	}
 	return ioctl(file, ioctlWriteProtect, unsafe.Pointer(&a))
 }
+
+func copyTo(file int, r Range, from uint64) error {
+	a := copyArgument{to: r.Addr, from: from, len: r.Len}
+	return ioctl(file, ioctlCopy, unsafe.Pointer(&a))
+}
+
+// addressOf returns the address of a mapping.
+//
+// Why unsafe: the kernel takes addresses as numbers. Why safe: Go does not move what mmap(2) has returned.
+func addressOf(b []byte) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) }
 
 // ioctl calls ioctl(2) with a pointer to a structure.
 //

@@ -9,32 +9,65 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Probe returns nil if we can write-protect memory of other processes on this host.
-// Otherwise the error gives the reason and a remedy.
+// Probe returns nil if we can write-protect memory of other processes on this host, be it shared or
+// anonymous. Otherwise the error gives the reason and a remedy.
 func Probe() error {
-	file, _, errno := unix.Syscall(unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK, 0, 0)
-	switch errno {
-	case 0:
-	case unix.ENOSYS:
+	if ProbeShared() == nil {
+		return nil
+	}
+	return ProbeAnonymous()
+}
+
+// ProbeShared is like Probe, but only for shared memory (tmpfs and hugetlbfs). It tries to protect a page.
+func ProbeShared() error {
+	return try(unix.MAP_SHARED, (*FD).Protect,
+		"shared memory", "use Linux 5.19 or newer with CONFIG_PTE_MARKER_UFFD_WP, or give guests anonymous memory")
+}
+
+// ProbeAnonymous is like Probe, but only for anonymous memory. It tries to protect a page.
+func ProbeAnonymous() error {
+	return try(unix.MAP_PRIVATE, (*FD).ProtectAnonymous, "anonymous memory", "use Linux 5.14 or newer on x86-64")
+}
+
+// try protects a new page of this process, and checks the result in the page tables. A shared mapping
+// without a file is a file on tmpfs to the kernel (shmem_zero_setup in mm/shmem.c).
+func try(sharing int, protect func(*FD, Range) error, kind, remedy string) (err error) {
+	lacks := func(cause error) error {
+		return fmt.Errorf("this kernel cannot write-protect %s with userfaultfd (%w): %s", kind, cause, remedy)
+	}
+	u, err := New()
+	switch {
+	case errors.Is(err, unix.ENOSYS):
 		return errors.New("this kernel has no userfaultfd: use one built with CONFIG_USERFAULTFD")
-	case unix.EPERM:
+	case errors.Is(err, unix.EPERM):
 		return errors.New("userfaultfd is not permitted, or not for faults in the kernel:" +
 			" run as root, set vm.unprivileged_userfaultfd to 1, or (in a container) allow userfaultfd in its seccomp profile")
-	default:
-		return fmt.Errorf("userfaultfd: %w", errno)
-	}
-	defer unix.Close(int(file))
-	have, err := features(int(file))
-	if err != nil {
+	case errors.Is(err, unix.EINVAL):
+		return lacks(err)
+	case err != nil:
 		return err
 	}
-	switch {
-	case have&featureWriteProtect == 0:
-		return errors.New("this kernel cannot write-protect memory with userfaultfd: use Linux 5.19 or newer on x86-64")
-	case have&featureShared == 0:
-		return errors.New("this kernel cannot write-protect shared memory with userfaultfd: use Linux 5.19 or newer")
-	case have&featureUnpopulated == 0:
-		return errors.New("this kernel cannot write-protect pages that do not exist yet: use Linux 6.4 or newer")
+	defer func() { err = errors.Join(err, u.Close()) }()
+	page, err := unix.Mmap(-1, 0, smallPage, unix.PROT_READ|unix.PROT_WRITE, sharing|unix.MAP_ANONYMOUS)
+	if err != nil {
+		return os.NewSyscallError("mmap", err)
+	}
+	defer func() { err = errors.Join(err, unix.Munmap(page)) }()
+	r := Range{addressOf(page), smallPage}
+	if err := u.Register(r); errors.Is(err, unix.EINVAL) {
+		return lacks(unix.EINVAL)
+	} else if err != nil {
+		return err
+	}
+	if err := protect(u, r); err != nil {
+		return err
+	}
+	exposed := false
+	if err := u.Exposed(r, func(uint64) { exposed = true }); err != nil {
+		return err
+	}
+	if exposed {
+		return lacks(errors.New("its page tables do not show the protection"))
 	}
 	return nil
 }

@@ -5,8 +5,6 @@ import (
 	"unsafe"
 )
 
-func addressOf(b []byte) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) }
-
 // TestStructures_MatchTheKernels compares our structures with the sizes that are encoded in
 // the ioctl numbers (_IOC_SIZE of asm-generic/ioctl.h), and with struct uffd_msg.
 func TestStructures_MatchTheKernels(t *testing.T) {
@@ -19,6 +17,7 @@ func TestStructures_MatchTheKernels(t *testing.T) {
 		{"uffdio_register", unsafe.Sizeof(registerArgument{}), size(ioctlRegister)},
 		{"uffdio_range", unsafe.Sizeof(rangeArgument{}), size(ioctlUnregister)},
 		{"uffdio_writeprotect", unsafe.Sizeof(writeProtectArgument{}), size(ioctlWriteProtect)},
+		{"uffdio_copy", unsafe.Sizeof(copyArgument{}), size(ioctlCopy)},
 		{"uffd_msg", unsafe.Sizeof(message{}), 32},
 		{"uffd_msg.arg.pagefault.flags", unsafe.Offsetof(message{}.flags), 8},
 		{"uffd_msg.arg.pagefault.address", unsafe.Offsetof(message{}.address), 16},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -11,74 +12,58 @@ import (
 	"fermata/vmm"
 )
 
-// Steady returns an error if the process's memory cannot be write-protected, or if the kernel
-// may swap it out.
+// Steady returns an error if the process's memory cannot be write-protected, or if the kernel is going to
+// drop the protection all the time.
+//
+// Swap does no harm. An anonymous page keeps its protection in its swap entry, and a shared page leaves a
+// marker in the page table (try_to_unmap_one in mm/rmap.c, do_swap_page in mm/memory.c).
 func Steady(mem vmm.Memory, pid int) error {
 	if mem.OfProcess() {
-		return steadyPages(mem, pid)
+		return unmerged(mem, pid)
 	}
 	var fs unix.Statfs_t
 	if err := unix.Statfs(mem.Path, &fs); err != nil {
 		return fmt.Errorf("memory file: %w", err)
 	}
-	switch fs.Type {
-	case unix.HUGETLBFS_MAGIC: // never swapped
-		return nil
-	case unix.TMPFS_MAGIC:
-	default:
+	if fs.Type != unix.HUGETLBFS_MAGIC && fs.Type != unix.TMPFS_MAGIC {
 		return fmt.Errorf("memory file %s is on neither tmpfs nor hugetlbfs: the pages of ordinary files cannot be write-protected; move memory_dir", mem.Path)
 	}
-	if noswap, err := mountedNoswap(mem.Path); err == nil && noswap {
+	return nil
+}
+
+// unmerged returns an error if KSM is merging pages of anonymous memory. A page loses its protection when it
+// is merged (replace_page in mm/ksm.c), which would make most checkpoints fail.
+func unmerged(mem vmm.Memory, pid int) error {
+	run, err := os.ReadFile("/sys/kernel/mm/ksm/run")
+	if errors.Is(err, os.ErrNotExist) || err == nil && strings.TrimSpace(string(run)) != "1" {
 		return nil
 	}
-	return steadyPages(mem, pid)
-}
-
-// steadyPages returns an error if the kernel may swap the memory out.
-func steadyPages(mem vmm.Memory, pid int) error {
-	swaps, err := os.ReadFile("/proc/swaps")
-	if err != nil || strings.Count(string(swaps), "\n") <= 1 {
-		return nil // the host has no swap; the first line is a heading (proc(5))
+	if err != nil {
+		return err
 	}
-	if locked, err := lockedBytes(pid); err == nil && locked >= mem.Size {
+	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", pid))
+	if err != nil {
+		return err
+	}
+	if !mergeable(string(smaps), mem) {
 		return nil
 	}
-	return errors.New("this host swaps, and guest memory is neither locked nor kept from swap:" +
-		" a page that comes back from swap costs the guest a disk read inside a checkpoint; use swapoff, a tmpfs mounted with noswap, or hugetlbfs")
+	return fmt.Errorf("KSM merges the pages of memory %s, which removes their write protection:"+
+		" start QEMU with -machine mem-merge=off (libvirt: <nosharepages/>), or turn KSM off", mem.Name)
 }
 
-// lockedBytes returns how much memory the process has locked (VmLck, proc_pid_status(5)).
-func lockedBytes(pid int) (uint64, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(b)) {
-		var kib uint64
-		if n, _ := fmt.Sscanf(line, "VmLck: %d kB", &kib); n == 1 {
-			return kib << 10, nil
+// mergeable reports whether KSM may merge a part of the memory, according to the text of /proc/PID/smaps
+// (proc_pid_smaps(5)).
+func mergeable(smaps string, mem vmm.Memory) bool {
+	inside := false
+	for line := range strings.Lines(smaps) {
+		var begin, end uint64
+		if n, _ := fmt.Sscanf(line, "%x-%x", &begin, &end); n == 2 {
+			inside = begin < mem.Addr+mem.Size && mem.Addr < end
+		}
+		if flags, ok := strings.CutPrefix(line, "VmFlags:"); ok && inside && slices.Contains(strings.Fields(flags), "mg") {
+			return true
 		}
 	}
-	return 0, errors.New("no VmLck")
-}
-
-// mountedNoswap reports whether path is on a tmpfs mounted with noswap
-// (tmpfs(5), Linux 6.4).
-func mountedNoswap(path string) (bool, error) {
-	var st unix.Stat_t
-	if err := unix.Stat(path, &st); err != nil {
-		return false, err
-	}
-	device := fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
-	b, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return false, err
-	}
-	for line := range strings.Lines(string(b)) {
-		fields := strings.Fields(line)
-		if len(fields) > 3 && fields[2] == device && strings.Contains(fields[len(fields)-1], "noswap") {
-			return true, nil
-		}
-	}
-	return false, nil
+	return false
 }
