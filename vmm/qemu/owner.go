@@ -31,6 +31,8 @@ type owner interface {
 	// stillSavable repeats the check while the guest is paused for a save. To keep the pause
 	// short, it checks only for devices that would make the save harm the guest.
 	stillSavable(ctx context.Context, mon *monitor.Monitor) error
+	// unseenWriters lists what writes the guest's memory without QEMU's page tables.
+	unseenWriters(ctx context.Context, mon *monitor.Monitor) ([]error, error)
 	// watchdogConnection implements Machine.WatchdogConnection.
 	watchdogConnection(ctx context.Context, mon *monitor.Monitor) (*os.File, error)
 	// kill kills QEMU, or returns an error if we may not.
@@ -76,6 +78,11 @@ func (launched) savable(ctx context.Context, mon *monitor.Monitor) error {
 }
 
 func (launched) stillSavable(context.Context, *monitor.Monitor) error { return nil }
+
+// unseenWriters omits the backends of disks and cards, which we have chosen.
+func (launched) unseenWriters(ctx context.Context, mon *monitor.Monitor) ([]error, error) {
+	return hardware.UnseenDevices(ctx, mon)
+}
 
 // watchdogConnection returns nil, because the machine has a second monitor for the watchdog.
 func (launched) watchdogConnection(context.Context, *monitor.Monitor) (*os.File, error) {
@@ -145,6 +152,10 @@ func (o adopted) savable(ctx context.Context, mon *monitor.Monitor) error {
 
 func (adopted) stillSavable(ctx context.Context, mon *monitor.Monitor) error {
 	return hardware.Savable(ctx, mon)
+}
+
+func (adopted) unseenWriters(ctx context.Context, mon *monitor.Monitor) ([]error, error) {
+	return hardware.UnseenWriters(ctx, mon)
 }
 
 func (adopted) watchdogConnection(ctx context.Context, mon *monitor.Monitor) (*os.File, error) {

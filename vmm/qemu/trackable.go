@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"fermata/vmm"
-	"fermata/vmm/qemu/hardware"
 	"fermata/vmm/qemu/ramblock"
 	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
@@ -46,7 +45,7 @@ func (m *Machine) Trackable(ctx context.Context) error {
 	if version.Less(oldestTracked) {
 		refuse(fmt.Errorf("QEMU %s is older than %s: use a newer version, or --mode stop", version, oldestTracked))
 	}
-	unseen, err := hardware.UnseenWriters(ctx, m.monitor)
+	unseen, err := m.state.owner().unseenWriters(ctx, m.monitor)
 	if err != nil {
 		return fmt.Errorf("check the devices of guest %s: %w", m.Name(), err)
 	}

@@ -34,11 +34,12 @@ func Savable(ctx context.Context, mon *monitor.Monitor) error {
 	if err != nil {
 		return err
 	}
-	if !version.Less(blockedReasons) {
-		return nil
-	}
 	err = eachPeripheral(ctx, mon, func(path, kind string) error {
-		if losesState(version, kind) {
+		// Some of these have no blocker, but only a migration saves or unplugs them (hw/vfio/migration.c).
+		if strings.HasPrefix(kind, "vfio-") {
+			errs = append(errs, fmt.Errorf("%w: device %s (%s) is passed through from the host, and a checkpoint cannot "+
+				"contain its state; unplug it, or start the guest without it", vmm.ErrUnsavable, filepath.Base(path), kind))
+		} else if losesState(version, kind) {
 			errs = append(errs, fmt.Errorf("%w: QEMU %s loses the state of device %s (%s); unplug it, or start the guest without it",
 				vmm.ErrUnsavable, version, filepath.Base(path), kind))
 		}

@@ -21,9 +21,18 @@ var unseenDevices = []struct{ prefix, reason string }{
 	{"x-pci-proxy-dev", "another process writes guest memory; run the device in QEMU"},
 }
 
-// UnseenWriters lists the devices and network backends that may write guest memory without
-// using QEMU's page tables, or remove pages from it. Each entry includes a remedy.
+// UnseenWriters returns the results of UnseenDevices and UnseenBackends.
 func UnseenWriters(ctx context.Context, mon *monitor.Monitor) (reasons []error, err error) {
+	if reasons, err = UnseenDevices(ctx, mon); err != nil {
+		return nil, err
+	}
+	backends, err := UnseenBackends(ctx, mon)
+	return append(reasons, backends...), err
+}
+
+// UnseenDevices lists the devices and processors that may write guest memory without using QEMU's page
+// tables, or remove pages from it. Each entry includes a remedy.
+func UnseenDevices(ctx context.Context, mon *monitor.Monitor) (reasons []error, err error) {
 	err = eachPeripheral(ctx, mon, func(path, kind string) error {
 		for _, d := range unseenDevices {
 			if strings.HasPrefix(kind, d.prefix) {
@@ -42,16 +51,11 @@ func UnseenWriters(ctx context.Context, mon *monitor.Monitor) (reasons []error, 
 	if err != nil {
 		return nil, err
 	}
-	network, err := mon.Human(ctx, "info network")
-	if err != nil {
-		return nil, err
+	nested, err := NestedGuests(ctx, mon)
+	if nested != nil {
+		reasons = append(reasons, nested)
 	}
-	for _, kind := range []string{"type=vhost-user", "type=vhost-vdpa"} {
-		if strings.Contains(network, kind) {
-			reasons = append(reasons, fmt.Errorf("network backend with %s: another process or device writes guest memory; use tap, stream or dgram", kind))
-		}
-	}
-	return reasons, nil
+	return reasons, err
 }
 
 // balloon returns a reason against a balloon through which the guest releases pages on
