@@ -5,15 +5,13 @@ package batch
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os/user"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
+	"fermata/nodeagent/account"
 	"fermata/nodeagent/admission"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -70,25 +68,13 @@ func (n node) end(ctx context.Context, id string) error {
 }
 
 // jobOf returns a job with the credentials of a user, who is given by name or by number.
-func jobOf(id, name string) (job admission.Job, err error) {
-	lookUp := user.Lookup
-	if _, err := strconv.ParseUint(name, 10, 32); err == nil {
-		lookUp = user.LookupId
-	}
-	u, err := lookUp(name)
+func jobOf(id, name string) (admission.Job, error) {
+	u, err := account.Lookup(context.Background(), name)
 	if err != nil {
-		return job, fault.Wrap(fault.NotFound, err, "")
+		return admission.Job{}, err
 	}
-	groups, err := u.GroupIds()
-	if err != nil {
-		return job, fmt.Errorf("list the groups of %s: %w", u.Username, err)
-	}
-	var numbers []uint32
-	for _, text := range append([]string{u.Uid, u.Gid}, groups...) {
-		n, parseErr := strconv.ParseUint(text, 10, 32)
-		numbers, err = append(numbers, uint32(n)), errors.Join(err, parseErr)
-	}
-	return admission.Job{ID: id, UID: numbers[0], GID: numbers[1], Groups: numbers[2:]}, err
+	groups, err := u.Groups(context.Background())
+	return admission.Job{ID: id, UID: u.UID, GID: u.GID, Groups: groups}, err
 }
 
 // call connects to the leader, and makes calls.
