@@ -46,6 +46,14 @@ func TestUnits_EndNoGuests(t *testing.T) {
 			t.Errorf("fermata-agent.service: %s=%q, want %q", key, agent[key], want)
 		}
 	}
+	guests := unit(t, filepath.Join("..", "..", "configs", "fermata-guests.service"))
+	for key, want := range map[string]string{
+		"Unit.RefuseManualStop": "yes", "Service.Delegate": "yes", "Service.ExitType": "cgroup", "Service.OOMPolicy": "continue",
+	} {
+		if guests[key] != want {
+			t.Errorf("fermata-guests.service: %s=%q, want %q", key, guests[key], want)
+		}
+	}
 	for key := range agent {
 		if name := strings.TrimPrefix(key, "Service."); strings.HasPrefix(name, "Private") || strings.HasPrefix(name, "Protect") {
 			t.Errorf("fermata-agent.service: %s gives guests mounts that the next agent does not have", name)

@@ -1,19 +1,18 @@
 package lifecycle
 
 import (
-	"cmp"
-	"errors"
+	"context"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
-	"strconv"
 
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/account"
 	"fermata/nodeagent/cgroup"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/uffd"
@@ -93,30 +92,26 @@ func qemuUser(name string) (uid, gid uint32, err error) {
 	if name != "" {
 		names = []string{name}
 	}
-	var u *user.User
+	var u account.User
 	for _, n := range names {
-		if u, err = user.Lookup(n); err == nil {
+		if u, err = account.Lookup(context.Background(), n); fault.ClassOf(err) != fault.NotFound {
 			break
 		}
 	}
-	if err != nil {
-		return 0, 0, fmt.Errorf("qemu_user: %w; create it with: useradd --system --no-create-home --shell /usr/sbin/nologin %s", err, names[0])
-	}
-	ids := [2]uint64{}
-	for i, text := range []string{u.Uid, u.Gid} {
-		if ids[i], err = strconv.ParseUint(text, 10, 32); err != nil {
-			return 0, 0, fmt.Errorf("qemu_user: %s has id %q: %w", u.Username, text, err)
-		}
-	}
-	if ids[0] == 0 {
+	switch {
+	case fault.ClassOf(err) == fault.NotFound:
+		return 0, 0, fmt.Errorf("qemu_user: %v; create it with: useradd --system --no-create-home --shell /usr/sbin/nologin %s", err, names[0])
+	case err != nil:
+		return 0, 0, fmt.Errorf("qemu_user: %w", err)
+	case u.UID == 0:
 		return 0, 0, nil
 	}
-	return uint32(ids[0]), uint32(ids[1]), nil
+	return u.UID, u.GID, nil
 }
 
 // cgroupsFor returns the parent directory of the guests' cgroups, which it creates if necessary.
-// That is the configured directory, if any. Else it lies below the agent's own cgroup if that was
-// delegated to the agent, as systemd does with Delegate=yes. Other service managers may kill all
+// That is the configured directory, if any. Else it lies below a cgroup that systemd has delegated:
+// that of fermata-guests.service, or the agent's own. Other service managers may kill all
 // processes in the agent's cgroup, so the directory then lies at the top of the file system.
 func cgroupsFor(configured string) (string, error) {
 	dir := configured
@@ -124,13 +119,15 @@ func cgroupsFor(configured string) (string, error) {
 	case configured == NoCgroup:
 		return "", nil
 	case configured == "":
-		mount, own, err := ownCgroup()
+		own, err := cgroup.Own()
 		if err != nil {
 			return "", err
 		}
-		dir = filepath.Join(mount, "fermata")
-		if own != mount && delegated(own) {
-			dir = filepath.Join(own, "guests")
+		dir = filepath.Join(own.Mount, "fermata")
+		if unit, ok := own.GuestsUnit(); ok {
+			dir = filepath.Join(unit, "guests")
+		} else if own.Dir != own.Mount && cgroup.Delegated(own.Dir) {
+			dir = filepath.Join(own.Dir, "guests")
 		}
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -144,28 +141,4 @@ func cgroupsFor(configured string) (string, error) {
 		return "", fmt.Errorf("%s is not on a cgroup2 file system", dir)
 	}
 	return dir, nil
-}
-
-// ownCgroup returns the mount point of the cgroup2 file system, and the directory of this process's
-// cgroup in it.
-func ownCgroup() (mount, own string, err error) {
-	groups, err := cgroup.Of(os.Getpid())
-	for _, g := range groups {
-		if g.Unified {
-			return g.Mount, g.Dir, nil
-		}
-	}
-	return "", "", cmp.Or(err, errors.New("no cgroup2 file system is mounted"))
-}
-
-// delegated reports whether a service manager has delegated a cgroup to the agent. systemd marks
-// such cgroups with an extended attribute (systemd.exec(5), and cg_set_xattr in its source).
-func delegated(dir string) bool {
-	for _, name := range []string{"trusted.delegate", "user.delegate"} {
-		value := make([]byte, 8)
-		if n, err := unix.Getxattr(dir, name, value); err == nil && string(value[:n]) == "1" {
-			return true
-		}
-	}
-	return false
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"fermata/nodeagent/cgroup"
 	"fermata/protocol/mustrun"
 
 	"golang.org/x/sys/unix"
@@ -22,22 +23,22 @@ func TestCgroupsFor(t *testing.T) {
 		t.Errorf("a directory on another file system: %v, want it refused", err)
 	}
 	mustrun.Need(t, mustrun.Cgroup)
-	_, own, err := ownCgroup()
+	own, err := cgroup.Own()
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The next steps need a cgroup that could have been delegated.
-	dir := filepath.Join(own, fmt.Sprintf("fermata-test-%d", os.Getpid()))
+	dir := filepath.Join(own.Dir, fmt.Sprintf("fermata-test-%d", os.Getpid()))
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	defer os.Remove(dir)
-	if delegated(dir) {
+	if cgroup.Delegated(dir) {
 		t.Error("a new cgroup counts as delegated")
 	}
 	if err := unix.Setxattr(dir, "trusted.delegate", []byte("1"), 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
 		t.Fatal(err)
-	} else if err == nil && !delegated(dir) {
+	} else if err == nil && !cgroup.Delegated(dir) {
 		t.Error("a delegated cgroup does not count as delegated")
 	}
 	below := filepath.Join(dir, "guests")

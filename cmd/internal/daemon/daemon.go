@@ -22,9 +22,9 @@ func Commands(env *app.Env) []*cobra.Command {
 		newAgentCommand(env),
 		newCoordinatorCommand(env),
 		newLabCommand(env),
-		newWatchdogCommand(env),
-		newDataPlaneCommand(),
-		newFillerCommand(),
+		outlivesAgent(newWatchdogCommand(env)),
+		outlivesAgent(newDataPlaneCommand()),
+		outlivesAgent(newFillerCommand()),
 	}
 }
 
