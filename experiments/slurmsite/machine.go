@@ -39,6 +39,7 @@ ln -s "$PWD/munge" /run/munge
 [ -z "$JOBS" ] || mount --bind "$JOBS" /run/fermata-jobs
 for group in $GROUPS_OF_SITE; do mount --bind "$group" "${group%/*}"; done
 mount --bind local /usr/local
+mount -t overlay -o lowerdir=bin:/usr/bin overlay /usr/bin
 mount --bind etc /etc
 mount --bind "$ETC_FERMATA" /etc/fermata
 echo ready

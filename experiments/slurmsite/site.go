@@ -1,5 +1,5 @@
 // Package slurmsite runs a real Slurm beside a lab: munged, slurmctld, and a slurmd on each node, with two ordinary
-// users. Each machine has its own /etc, /run and /usr/local, in a mount namespace. So the samples in configs are
+// users. Each machine has its own /etc, /run and /usr, in a mount namespace. So the samples in configs are
 // installed as they are, and nothing on the host changes.
 package slurmsite
 
@@ -134,8 +134,8 @@ func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
 // installScript installs the software and the samples. Its working directory is that of the site.
 const installScript = `set -e
 chmod 755 .
-mkdir -p munge log state local/bin local/lib guest head
-cp "$FERMATA" local/bin/fermata
+mkdir -p munge log state bin local/lib guest head
+cp "$FERMATA" bin/fermata
 cc -shared -fPIC -Wall -Wextra -Werror -o local/lib/spank_fermata.so "$CONFIGS/slurm/spank_fermata.c"
 cp "$GUESTS/vmlinuz" "$GUESTS/initrd.img" "$GUESTS/initrd-disks.img" guest
 cp -a /etc etc
@@ -155,7 +155,7 @@ for user in $USERS; do
 	install -d -m 700 -o "$id" -g "$id" "home/$name"
 done
 chmod 755 home
-chmod -R a+rX local guest configs etc/slurm etc/hosts munge
+chmod -R a+rX bin local guest configs etc/slurm etc/hosts munge
 cp "$LAB"/certs/operator.* "$LAB/certs/ca.crt" head
 sed -n '/^coordinators:/,/^[a-z]/{s/^coordinators:/coordinator:/p;/^ /p}' "$LAB/nodes/n1/agent.yaml" >head/operator.yaml
 chown -R slurm head state log
