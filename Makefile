@@ -8,7 +8,7 @@ GO ?= go
 
 # Without paths of this directory in the binaries, "make build", tests and other clones share the
 # build cache.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+export GOFLAGS := $(shell $(GO) env GOFLAGS 2>/dev/null) -trimpath
 
 # Tiers that the machine must have. A test that needs one of them fails instead of
 # being skipped if it is missing (package protocol/mustrun). "offered" means all
@@ -108,12 +108,47 @@ fuzz: ## run every fuzz target for FUZZTIME (default 10s)
 # The revision that "fermata version" prints; empty outside a git repository.
 REVISION = $(shell git describe --always --abbrev=12 --dirty 2>/dev/null)
 
+VERSION := $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/internal/app/version.go)
+
+# The programs are static, so that they run on every distribution.
+define programs
+CGO_ENABLED=0 $(GO) build -ldflags '-s -w -X fermata/cmd/internal/app.stamp=$(REVISION)' -o build/ ./cmd/fermata ./cmd/fermata-guest
+@touch build/fermata
+endef
+
 .PHONY: build
 build: ## build the binaries into build/
-	@mkdir -p build
-	$(GO) build -ldflags '-X fermata/cmd/internal/app.stamp=$(REVISION)' -o build/fermata ./cmd/fermata
-	CGO_ENABLED=0 $(GO) build -o build/fermata-guest ./cmd/fermata-guest
-	$(GO) build -o build/demo ./experiments/demo
+	$(programs)
+	CGO_ENABLED=0 $(GO) build -o build/demo ./experiments/demo
+
+# "sudo make install" after "make build" does not need Go.
+build/fermata: go.mod $(shell find cmd coordinator imageio nodeagent protocol vmm -name '*.go' ! -name '*_test.go')
+	$(programs)
+
+PREFIX ?= /usr
+
+.PHONY: install
+install: build/fermata ## install Fermata below PREFIX (default /usr), or below DESTDIR/PREFIX
+	configs/package/install '$(DESTDIR)' '$(PREFIX)'
+	$(if $(DESTDIR),,configs/package/postinstall)
+
+.PHONY: uninstall
+uninstall: ## remove what "make install" has installed; guests keep running
+	$(if $(DESTDIR),,configs/package/preremove remove)
+	configs/package/uninstall '$(DESTDIR)' '$(PREFIX)'
+	$(if $(DESTDIR),,configs/package/postremove)
+
+# Packages of one version are ordered by their number of commits.
+RELEASE = $(shell git rev-list --count HEAD 2>/dev/null || echo 1)
+
+.PHONY: package
+package: build/fermata build/tools/nfpm ## build a deb and an rpm package into build/package/
+	rm -rf build/package
+	configs/package/install build/package/root /usr
+	for format in deb rpm; do \
+		VERSION=$(VERSION) RELEASE=$(RELEASE) build/tools/nfpm package -f configs/package/nfpm.yaml -p $$format -t build/package; \
+	done
+	rm -r build/package/root
 
 .PHONY: spank
 spank: ## build the optional plugin for Slurm into build/

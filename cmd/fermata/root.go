@@ -114,6 +114,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, machine.Commands(env)...)
 	inGroup(root, groupDaemon, daemon.Commands(env)...)
+	inGroup(root, groupMachine, newManualCommand())
 	root.InitDefaultCompletionCmd()
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
 		verb.NeedsSubcommand(completion)

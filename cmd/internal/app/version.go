@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// release is the version number. The Makefile reads it from here for the packages.
+const release = "0.3.0"
+
 // stamp is the revision that the Makefile links into a build, followed by "-dirty" if the
 // tree had changes. It replaces the Go tool's own record, which GOFLAGS may turn off.
 var stamp string
@@ -16,7 +19,7 @@ func Version() string { return Build().Version }
 
 // BuildInfo identifies a build of fermata.
 type BuildInfo struct {
-	Version  string // of the module; (devel) when built outside a repository
+	Version  string // number of the release
 	Revision string // of the repository; empty when unknown
 	Modified bool   // built from a tree with changes
 	Go       string
@@ -25,13 +28,10 @@ type BuildInfo struct {
 // Build returns the build information of the running binary, as recorded by the Go tool
 // or the Makefile.
 func Build() BuildInfo {
-	v := BuildInfo{Version: "(devel)", Go: runtime.Version()}
+	v := BuildInfo{Version: release, Go: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return v
-	}
-	if info.Main.Version != "" {
-		v.Version = info.Main.Version
 	}
 	for _, s := range info.Settings {
 		switch s.Key {
