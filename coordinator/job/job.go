@@ -1,6 +1,6 @@
 // Package job gives clusters to batch jobs. A job runs in attempts: each launch after a requeue is a new one. An
 // attempt takes the cluster with its key, continues it from the newest checkpoint on its own nodes, and gives it
-// back. PROTOCOL.md has the rules and their reasons.
+// back. protocol/RESTART.md has the rules and their reasons.
 //
 // Invariants:
 //

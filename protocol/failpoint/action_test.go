@@ -39,7 +39,7 @@ func TestParsePlan(t *testing.T) {
 	}
 }
 
-// TestPoints checks that names follow the rule, that Points and PROTOCOL.md list each
+// TestPoints checks that names follow the rule, that Points lists each
 // constant, and that code names points only by their constants.
 func TestPoints(t *testing.T) {
 	name := regexp.MustCompile(`^[a-z]+/(before|after)-[a-z-]+$`)
@@ -59,15 +59,6 @@ func TestPoints(t *testing.T) {
 	for _, c := range constants {
 		if !slices.Contains(Points(), Point(c[1])) {
 			t.Errorf("point %q is not in Points", c[1])
-		}
-	}
-	document, err := os.ReadFile(filepath.Join("..", "PROTOCOL.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range Points() {
-		if !strings.Contains(string(document), "| `"+string(p)+"` |") {
-			t.Errorf("point %q is not in PROTOCOL.md", p)
 		}
 	}
 	literal := regexp.MustCompile(`failpoint\.(Inject|Arm)\([^)]*"`)

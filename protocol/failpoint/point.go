@@ -75,36 +75,36 @@ const (
 
 // The points of a node agent, named after the steps of a round.
 const (
-	AgentAfterPrepare        Point = "nodeagent/after-prepare"
-	AgentBeforeCut           Point = "nodeagent/before-cut"
-	AgentAfterGate           Point = "nodeagent/after-gate"
-	AgentAfterDrain          Point = "nodeagent/after-drain"
-	AgentAfterStop           Point = "nodeagent/after-stop"
-	AgentAfterSaveDevices    Point = "nodeagent/after-save-devices"
-	AgentAfterSaveMemory     Point = "nodeagent/after-save-memory"
-	AgentBeforeMark          Point = "nodeagent/before-mark"
-	AgentAfterMark           Point = "nodeagent/after-mark"
-	AgentAfterCloseChannels  Point = "nodeagent/after-close-channels"
-	AgentAfterRecordChannels Point = "nodeagent/after-record-channels"
-	AgentBeforeResume        Point = "nodeagent/before-resume"
-	AgentAfterResume         Point = "nodeagent/after-resume"
-	AgentBeforePersist       Point = "nodeagent/before-persist"
-	AgentAfterPersist        Point = "nodeagent/after-persist" // the image is durable, but not journaled
-	AgentBeforeJournal       Point = "nodeagent/before-journal"
-	AgentAfterJournal        Point = "nodeagent/after-journal" // the journal is written, no answer is sent
-	AgentBeforeFinish        Point = "nodeagent/before-finish"
-	AgentAfterFinish         Point = "nodeagent/after-finish"
-	AgentAfterCreate         Point = "nodeagent/after-create" // restart: one guest is created
-	AgentBeforeRelease       Point = "nodeagent/before-release"
+	AgentAfterPrepare        Point = "nodeagent/after-prepare"         // the guests can be cut, Prepare is not answered
+	AgentBeforeCut           Point = "nodeagent/before-cut"            // the agent was told to cut, no gate is closed
+	AgentAfterGate           Point = "nodeagent/after-gate"            // gates closed; in a coloured cut, of one guest
+	AgentAfterDrain          Point = "nodeagent/after-drain"           // no frame is on its way to the guest
+	AgentAfterStop           Point = "nodeagent/after-stop"            // the guest is stopped
+	AgentAfterSaveDevices    Point = "nodeagent/after-save-devices"    // the device state is saved
+	AgentAfterSaveMemory     Point = "nodeagent/after-save-memory"     // the image of memory and disks is fixed
+	AgentBeforeMark          Point = "nodeagent/before-mark"           // all guests are cut, no marker is sent
+	AgentAfterMark           Point = "nodeagent/after-mark"            // the markers are sent
+	AgentAfterCloseChannels  Point = "nodeagent/after-close-channels"  // all markers have arrived
+	AgentAfterRecordChannels Point = "nodeagent/after-record-channels" // the channel state is kept
+	AgentBeforeResume        Point = "nodeagent/before-resume"         // the image is complete; a barrier still holds
+	AgentAfterResume         Point = "nodeagent/after-resume"          // the guests run, Cut is not answered
+	AgentBeforePersist       Point = "nodeagent/before-persist"        // the guests run, nothing is in the repository
+	AgentAfterPersist        Point = "nodeagent/after-persist"         // the image is durable, but not journaled
+	AgentBeforeJournal       Point = "nodeagent/before-journal"        // the journal is not written yet, no answer is sent
+	AgentAfterJournal        Point = "nodeagent/after-journal"         // the journal is written, no answer is sent
+	AgentBeforeFinish        Point = "nodeagent/before-finish"         // the outcome is known, but not journaled
+	AgentAfterFinish         Point = "nodeagent/after-finish"          // the outcome is journaled, Finish is not answered
+	AgentAfterCreate         Point = "nodeagent/after-create"          // restart: one guest is created
+	AgentBeforeRelease       Point = "nodeagent/before-release"        // restart: all guests are created
 )
 
 // The points in the live capture of a disk. A round reaches them once for each disk, or more often.
 const (
-	AgentAfterArmDisk    Point = "nodeagent/after-arm-disk"
-	AgentAfterFixDisk    Point = "nodeagent/after-fix-disk"
-	AgentAfterOpenDisk   Point = "nodeagent/after-open-disk"
-	AgentBeforeReadDisk  Point = "nodeagent/before-read-disk"
-	AgentBeforeCloseDisk Point = "nodeagent/before-close-disk"
+	AgentAfterArmDisk    Point = "nodeagent/after-arm-disk"    // QEMU has the filter of one disk, but does not use it
+	AgentAfterFixDisk    Point = "nodeagent/after-fix-disk"    // the guest is stopped, and one disk has its filter
+	AgentAfterOpenDisk   Point = "nodeagent/after-open-disk"   // QEMU exports one disk as it was at the cut
+	AgentBeforeReadDisk  Point = "nodeagent/before-read-disk"  // the agent is about to read a part of a disk
+	AgentBeforeCloseDisk Point = "nodeagent/before-close-disk" // the agent is about to remove the filter of a disk
 )
 
 // DiskPoints lists the points in the live capture of a disk, in their order.
@@ -114,9 +114,9 @@ func DiskPoints() []Point {
 
 // The points in the life of a lazy disk. An agent reaches them once for each file.
 const (
-	AgentAfterServeDisk   Point = "nodeagent/after-serve-disk"
-	AgentBeforeSwitchDisk Point = "nodeagent/before-switch-disk"
-	AgentAfterSwitchDisk  Point = "nodeagent/after-switch-disk"
+	AgentAfterServeDisk   Point = "nodeagent/after-serve-disk"   // the filler serves a file; QEMU is not started
+	AgentBeforeSwitchDisk Point = "nodeagent/before-switch-disk" // all files are complete; QEMU still uses the filler
+	AgentAfterSwitchDisk  Point = "nodeagent/after-switch-disk"  // QEMU uses a file directly; the filler has its job
 )
 
 // LazyPoints lists the points in the life of a lazy disk, in their order.

@@ -10,9 +10,8 @@ import (
 	"fermata/protocol/failpoint"
 )
 
-// TestFailpoints checks that PROTOCOL.md and the code have the same failpoints, and that the
-// coordinator or node agent uses each of its points. A test with an unused point would prove
-// nothing.
+// TestFailpoints checks that the coordinator or node agent uses each of its points. A test with an
+// unused point would prove nothing.
 func TestFailpoints(t *testing.T) {
 	constants := map[string]failpoint.Point{}
 	source, err := os.ReadFile("../../../protocol/failpoint/point.go")
@@ -22,10 +21,6 @@ func TestFailpoints(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^\s(\w+)\s+Point = "([^"]+)"`).FindAllStringSubmatch(string(source), -1) {
 		constants[m[1]] = failpoint.Point(m[2])
 	}
-	doc, err := os.ReadFile("../../../protocol/PROTOCOL.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	uses := map[string]string{}
 	for _, dir := range []string{"coordinator", "nodeagent"} {
 		uses[dir] = sourceBelow(t, filepath.Join("../../..", dir))
@@ -34,17 +29,9 @@ func TestFailpoints(t *testing.T) {
 		t.Errorf("point.go has %d constants, but Points returns %d points", len(constants), len(failpoint.Points()))
 	}
 	for name, p := range constants {
-		if !strings.Contains(string(doc), "| `"+string(p)+"` |") {
-			t.Errorf("%s is not in PROTOCOL.md", p)
-		}
 		dir, _, _ := strings.Cut(string(p), "/")
 		if !strings.Contains(uses[dir], "failpoint."+name) {
 			t.Errorf("%s: no code in %s uses failpoint.%s", p, dir, name)
-		}
-	}
-	for _, m := range regexp.MustCompile("(?m)^\\| `((?:coordinator|nodeagent)/[a-z-]+)` \\|").FindAllStringSubmatch(string(doc), -1) {
-		if !strings.Contains(string(source), `"`+m[1]+`"`) {
-			t.Errorf("PROTOCOL.md lists %s, which is not in point.go", m[1])
 		}
 	}
 }

@@ -4,7 +4,7 @@
 //
 // The decisions are those that ship, in the packages schedule, recovery, fencing and store. The steps
 // between them do I/O in the product, so this package has its own version of them. It follows
-// protocol/PROTOCOL.md, which also lists the invariants.
+// protocol/RESTART.md, which also lists the invariants.
 package supervision
 
 import (
