@@ -25,6 +25,10 @@ const (
 	CAKeyFile  = "ca.key" // secret: needed only to issue and renew certificates
 )
 
+// CAKeyDir is a subdirectory of the authority's directory. It may hold CAKeyFile, so that the
+// directory itself can be open to all users.
+const CAKeyDir = "authority"
+
 const (
 	defaultCAValidity   = 10 * 365 * 24 * time.Hour
 	defaultLeafValidity = 365 * 24 * time.Hour
@@ -233,12 +237,23 @@ func leaf(req Request, now, limit time.Time) (*x509.Certificate, error) {
 	return t, nil
 }
 
+// CAKeyPath returns the file with the key of the authority in dir.
+func CAKeyPath(dir string) string {
+	beside, below := filepath.Join(dir, CAKeyFile), filepath.Join(dir, CAKeyDir, CAKeyFile)
+	if _, err := os.Lstat(beside); err != nil {
+		if _, err := os.Lstat(filepath.Dir(below)); err == nil {
+			return below
+		}
+	}
+	return beside
+}
+
 func loadCA(dir string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certPEM, err := readPEM(filepath.Join(dir, CACertFile))
 	if err != nil {
 		return nil, nil, err
 	}
-	keyPEM, err := readPEM(filepath.Join(dir, CAKeyFile))
+	keyPEM, err := readPEM(CAKeyPath(dir))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -43,8 +43,8 @@ func writeCertificate(path string, der []byte) error {
 }
 
 // writeFile replaces the file at path atomically: readers see the old or the new contents,
-// even after a crash. The new file gets the owner of the old one, who could not read it
-// otherwise.
+// even after a crash. Whoever could read the old file as its owner or group can read the
+// new one.
 func writeFile(path string, data []byte, mode fs.FileMode) (err error) {
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*") // mode 0600: others can never read a key
@@ -58,7 +58,7 @@ func writeFile(path string, data []byte, mode fs.FileMode) (err error) {
 		}
 	}()
 	_, writeErr := f.Write(data)
-	if err := errors.Join(writeErr, keepOwner(f, path), f.Chmod(mode), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(writeErr, keepAccess(f, path, mode), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	if err := os.Rename(f.Name(), path); err != nil {
@@ -75,18 +75,28 @@ func writeFile(path string, data []byte, mode fs.FileMode) (err error) {
 	return nil
 }
 
-// keepOwner gives f the owner of the file at path, if there is one.
-func keepOwner(f *os.File, path string) error {
+// keepAccess gives f its mode. If there is a file at path, f also gets its owner, and its group if
+// that may read it.
+func keepAccess(f *os.File, path string, mode fs.FileMode) error {
 	fi, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return f.Chmod(mode)
 	}
 	if err != nil {
 		return err
 	}
 	st, ok := fi.Sys().(*syscall.Stat_t)
-	if !ok || int(st.Uid) == os.Geteuid() {
-		return nil
+	if !ok {
+		return f.Chmod(mode)
 	}
-	return f.Chown(int(st.Uid), int(st.Gid))
+	if int(st.Uid) != os.Geteuid() {
+		if err := f.Chown(int(st.Uid), int(st.Gid)); err != nil {
+			return err
+		}
+	}
+	// An owner who is not in the group cannot pass it on. The file then stays private.
+	if fi.Mode()&0o044 == 0o040 && f.Chown(-1, int(st.Gid)) == nil {
+		mode |= 0o040
+	}
+	return f.Chmod(mode)
 }
