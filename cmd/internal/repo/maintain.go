@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -27,7 +25,7 @@ import (
 func Command(op *verb.Operator) *cobra.Command {
 	o := &operator{op}
 	return verb.Group("repo", "Create and maintain a repository",
-		newRepoCreateCommand(),
+		newRepoCreateCommand(o),
 		newRepoStatsCommand(o),
 		newRepoCheckCommand(o),
 		newRepoRepairCommand(o),
@@ -72,52 +70,6 @@ coordinator that starts becomes the new owner.`,
 	return o.Confirms(o.Reads(c), func(_ []string) string {
 		return "this releases the repository from the installation that owns it, whose coordinators must have been stopped"
 	})
-}
-
-func newRepoCreateCommand() *cobra.Command {
-	var stripe string
-	var key config.Key
-	c := &cobra.Command{
-		Use:   "create DIRECTORY",
-		Short: "Create an empty repository",
-		Long: `Create an empty repository. Do this once, before you start the coordinators.
-They never create one, because a directory without a repository usually means
-that its file system is not mounted.
-
-On some file systems, you have to choose the layout of a directory before you
-write files to it. For these, give a command with --stripe-command. Fermata runs
-it with the directory for the packs as its last argument. Its subdirectories
-inherit the layout.
-
-With a key (see "fermata repo key create"), everything in the repository is
-encrypted.`,
-		Example: `  fermata repo create /archive/fermata --key-file /etc/fermata/archive.key
-  fermata repo create /lustre/vms --stripe-command 'lfs setstripe -c 8 -S 4M'`,
-		Args: verb.Names("DIRECTORY"),
-		RunE: func(c *cobra.Command, args []string) error {
-			k, err := key.Load(c.Context())
-			if err != nil {
-				return err
-			}
-			cfg := repository.Config{Dir: args[0], Key: k}
-			if words := strings.Fields(stripe); len(words) > 0 {
-				cfg.PrepareDir = func(ctx context.Context, dir string) error {
-					if out, err := exec.CommandContext(ctx, words[0], append(words[1:], dir)...).CombinedOutput(); err != nil {
-						return fault.Wrap(fault.Invalid, err, "--stripe-command: %s", strings.TrimSpace(string(out)))
-					}
-					return nil
-				}
-			}
-			r, err := repository.Create(c.Context(), cfg)
-			if err == nil {
-				err = r.KeepReserve(c.Context())
-			}
-			return app.Cause(c.Context(), err)
-		},
-	}
-	c.Flags().StringVar(&stripe, "stripe-command", "", "`command` that sets the striping of a directory")
-	addKeyFlags(c, &key, "", "the key to encrypt with")
-	return c
 }
 
 func newRepoStatsCommand(o *operator) *cobra.Command {
