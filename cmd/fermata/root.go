@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
 	"fermata/cmd/internal/repo"
+	"fermata/cmd/internal/setup"
 	"fermata/cmd/internal/verb"
 )
 
@@ -112,6 +113,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, repo.ImageCommand(op), repo.Command(op))
 	inGroup(root, groupBatch, batch.Commands(op)...)
+	inGroup(root, groupMachine, setup.Command(env))
 	inGroup(root, groupMachine, machine.Commands(env)...)
 	inGroup(root, groupDaemon, daemon.Commands(env)...)
 	inGroup(root, groupMachine, newManualCommand())

@@ -35,7 +35,6 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
 		Repository: repository.Config{Dir: f.Repository.Dir, Key: key},
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
-		Etcd: coordinator.Etcd{Endpoints: f.Etcd.Endpoints, Prefix: f.Etcd.Prefix, LeaderTTL: f.Etcd.LeaderTTL, Username: f.Etcd.Username, CompactAfter: f.Etcd.CompactAfter},
 	}
 	cfg.Verify.Every, cfg.FenceCommand = f.Verify.Every, site.Command(f.Fence)
 	if part := f.Verify.Part; part != "" {
@@ -54,15 +53,8 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 		log.Warn("the key timeouts.describe is now called timeouts.status")
 		cfg.Timeouts.Status = *former
 	}
-	if f.Etcd.PasswordFile != "" {
-		password, err := seal.ReadSecret(f.Etcd.PasswordFile)
-		cfg.Etcd.Password = strings.TrimRight(string(password), "\r\n")
-		if err == nil && cfg.Etcd.Password == "" {
-			err = fmt.Errorf("%s is empty", f.Etcd.PasswordFile)
-		}
-		if err != nil {
-			return cfg, fault.Wrap(fault.Invalid, err, "etcd password_file")
-		}
+	if cfg.Etcd, err = externalEtcd(f); err != nil {
+		return cfg, err
 	}
 	if !f.Plaintext {
 		id, err := daemonIdentity(identity.RoleCoordinator, "NAME", f.Certificate, f.Key, f.CA)
@@ -74,14 +66,43 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 	if f.Etcd.Embedded != "" {
 		cfg.Etcd.Embedded = &etcdembed.Config{Dir: f.Etcd.Embedded, Identity: cfg.Identity, Logger: log.Named("etcd")}
 	}
+	return cfg, nil
+}
+
+// externalEtcd converts the settings for an external etcd, and reads the files that they name.
+func externalEtcd(f config.Coordinator) (coordinator.Etcd, error) {
+	cfg := coordinator.Etcd{
+		Endpoints: f.Etcd.Endpoints, Prefix: f.Etcd.Prefix, LeaderTTL: f.Etcd.LeaderTTL,
+		Username: f.Etcd.Username, CompactAfter: f.Etcd.CompactAfter,
+	}
+	if f.Etcd.PasswordFile != "" {
+		password, err := seal.ReadSecret(f.Etcd.PasswordFile)
+		cfg.Password = strings.TrimRight(string(password), "\r\n")
+		if err == nil && cfg.Password == "" {
+			err = fmt.Errorf("%s is empty", f.Etcd.PasswordFile)
+		}
+		if err != nil {
+			return cfg, fault.Wrap(fault.Invalid, err, "etcd password_file")
+		}
+	}
 	if f.Etcd.Certificate != "" || f.Etcd.Key != "" || f.Etcd.CA != "" {
 		tlsConfig, err := etcdTLS(f.Etcd.Certificate, f.Etcd.Key, f.Etcd.CA)
 		if err != nil {
 			return cfg, err
 		}
-		cfg.Etcd.TLS = tlsConfig
+		cfg.TLS = tlsConfig
 	}
 	return cfg, nil
+}
+
+// ValidateEtcd returns the problems that a coordinator would find in the settings of f for an external etcd.
+// It does not contact etcd.
+func ValidateEtcd(f config.Coordinator) error {
+	etcd, err := externalEtcd(f)
+	if err != nil {
+		return err
+	}
+	return fault.Wrap(fault.Invalid, etcd.Validate(), "")
 }
 
 // etcdTLS returns the TLS configuration for an external etcd, which has its own certificate
