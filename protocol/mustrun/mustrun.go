@@ -31,6 +31,8 @@ const (
 	KVM        Tier = "kvm"         // /dev/kvm opens and answers KVM_GET_API_VERSION
 	HugePages  Tier = "hugepages"   // root, and the kernel supports huge pages of 2 MiB
 	UFFD       Tier = "uffd"        // userfaultfd(2), including faults raised in the kernel
+	KSM        Tier = "ksm"         // the kernel is merging equal pages
+	Swap       Tier = "swap"        // the machine has swap space
 	NetNS      Tier = "netns"       // root, and a network namespace can be created
 	FUSE       Tier = "fuse"        // root, and /dev/fuse opens
 	Loop       Tier = "loop"        // root, losetup, and a free loop device
@@ -46,7 +48,7 @@ const (
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

@@ -115,7 +115,7 @@ func TestOffered_LeavesOutOnlyWhatTheKernelLacks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tier := range Tiers() {
-		if tier != KVM && tier != HugePages && tier != Loop && !slices.Contains(got, tier) {
+		if !slices.Contains([]Tier{KVM, HugePages, Loop, KSM, Swap}, tier) && !slices.Contains(got, tier) {
 			t.Errorf("tier %s is not in the list, although it can be installed", tier)
 		}
 	}

@@ -62,6 +62,10 @@ func probe(tier Tier) error {
 		return err
 	case UFFD:
 		return probeUFFD()
+	case KSM:
+		return probeKSM()
+	case Swap:
+		return probeSwap()
 	case NetNS:
 		return probeNetNS()
 	case FUSE:
@@ -86,7 +90,8 @@ const (
 // offered lists the tiers that this kernel can support. It leaves out KVM if
 // there is neither a device /dev/kvm nor an entry for it in /proc/misc; if either
 // exists, KVM is expected to work. It leaves out HugePages if the kernel has none of
-// 2 MiB, and Loop if /dev has no loop devices, as in most containers.
+// 2 MiB, and Loop if /dev has no loop devices, as in most containers. It leaves out KSM and Swap
+// unless they are on, because tests do not change settings of the whole machine.
 func offered() []Tier {
 	_, err := os.Stat("/dev/kvm")
 	misc, readErr := os.ReadFile("/proc/misc") // each line is "number name" (proc_misc(5))
@@ -95,7 +100,9 @@ func offered() []Tier {
 	huge := !errors.Is(err, os.ErrNotExist)
 	_, err = os.Stat("/dev/loop-control")
 	loop := err == nil
-	return slices.DeleteFunc(Tiers(), func(t Tier) bool { return t == KVM && !kvm || t == HugePages && !huge || t == Loop && !loop })
+	return slices.DeleteFunc(Tiers(), func(t Tier) bool {
+		return t == KVM && !kvm || t == HugePages && !huge || t == Loop && !loop || (t == KSM || t == Swap) && probe(t) != nil
+	})
 }
 
 // CgroupDir returns the top of the cgroup2 file system, or an error if cgroups cannot be created there.
@@ -149,6 +156,23 @@ func probeUFFD() error {
 		return fmt.Errorf("userfaultfd: %w", errno)
 	}
 	return unix.Close(int(fd))
+}
+
+func probeKSM() error {
+	run, err := os.ReadFile("/sys/kernel/mm/ksm/run")
+	if err == nil && !hasWord(string(run), "1") {
+		err = errors.New("KSM is not running")
+	}
+	return err
+}
+
+func probeSwap() error {
+	var info unix.Sysinfo_t
+	err := unix.Sysinfo(&info)
+	if err == nil && info.Totalswap == 0 {
+		err = errors.New("no swap space")
+	}
+	return err
 }
 
 func probeFUSE() error {
