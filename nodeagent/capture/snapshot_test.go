@@ -177,7 +177,8 @@ func unreadable(t *testing.T) (memory *os.File, at int64) {
 	if err := unmapPart(mapped[4*pageBytes : 8*pageBytes]); err != nil {
 		t.Fatal(err)
 	}
-	memory, err = os.Open("/proc/self/mem")
+	// Under its usual name, the range that is not mapped would count as a hole.
+	memory, err = os.Open("/proc/thread-self/../../mem")
 	if err != nil {
 		t.Fatal(err)
 	}
