@@ -22,6 +22,9 @@ key: /etc/fermata/node1.key
 ca: /etc/fermata/ca.crt
 
 memory_mib: 65536 # memory for all guests together; default: 80 % of the available memory
+# The kind of memory that guests get: shared (files in memory_dir) or anonymous. Default: auto, which is
+# shared unless the kernel can capture only anonymous memory live, as on RHEL 9.
+# guest_memory: anonymous
 # Memory for the agent and its data plane. They use it for copies of guest memory, for held
 # and recorded frames, and for the index of data that the repository already has. If it is
 # used up, checkpoints may take longer or store more, but nothing is lost. Default: three quarters of the rest.

@@ -134,6 +134,7 @@ func (a *Agent) assemble(p parts) {
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Bases: basecache.New(filepath.Join(a.cfg.StateDir, "images"), a.host.GuestsDir(), a.log), Lazy: a.lazy,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail, Jobs: a.cfg.Jobs, JobBridges: a.cfg.JobBridges,
+		AnonymousRAM: a.cfg.GuestMemory.Anonymous(p.qemu, a.cfg.MemoryDir),
 	})
 }
 

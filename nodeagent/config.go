@@ -20,6 +20,7 @@ import (
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
+	"fermata/vmm/qemu"
 )
 
 // defaultAllowedPaths are the directories whose files a specification may name unless the
@@ -31,9 +32,11 @@ var defaultAllowedPaths = []string{"/srv", "/boot"}
 type Config struct {
 	Name string // required: the node's name, as in its certificate
 
-	StateDir   string            // required: journal, sockets and consoles; survives a restart of the agent
-	MemoryDir  string            // required: directory of the guests' memory files, on tmpfs or hugetlbfs
-	Repository repository.Config // required: Dir, on the parallel file system
+	StateDir  string // required: journal, sockets and consoles; survives a restart of the agent
+	MemoryDir string // required: directory of the guests' memory files, on tmpfs or hugetlbfs
+	// GuestMemory is the kind of memory that launched guests get. Default: qemu.MemoryAuto.
+	GuestMemory qemu.MemoryKind
+	Repository  repository.Config // required: Dir, on the parallel file system
 	// RepositoryKey returns the repository's key; the agent calls it whenever it opens the
 	// repository. Default: Repository.Key.
 	RepositoryKey func(ctx context.Context) (*seal.Key, error)
@@ -227,6 +230,9 @@ func (c *Config) Validate() error {
 		}
 	}
 	errs = append(errs, c.checkMemory())
+	if err := c.GuestMemory.Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("guest_memory: %w", err))
+	}
 	if c.ConsoleBytes < minConsoleBytes {
 		errs = append(errs, fmt.Errorf("console_mib: must be at least %d KiB", minConsoleBytes>>10))
 	}

@@ -2,8 +2,8 @@
 // monitor: the Machine interface, small interfaces for optional features, and
 // the errors that every driver returns. It starts nothing itself.
 //
-// A Machine is one guest of a cluster. Its RAM is a named shared file that the
-// caller can map as well, so a checkpoint reads guest memory directly. Only the
+// A Machine is one guest of a cluster. Its RAM is a shared file, or memory of its
+// process that the caller can open, so a checkpoint reads guest memory directly. Only the
 // device state comes from the monitor.
 //
 // The only driver is vmm/qemu. Every driver, and the fake in vmm/vmmtest, must
@@ -110,8 +110,8 @@ type Memory struct {
 }
 
 // OfProcess reports whether the memory can be reached only through the process itself
-// (proc_pid_mem(5)). Such memory cannot be mapped, and holes in it can be neither found
-// nor punched.
+// (proc_pid_mem(5)). Such memory is anonymous. It cannot be mapped, and holes cannot be
+// punched into it.
 func (m Memory) OfProcess() bool { return m.Addr != 0 && m.Offset == int64(m.Addr) }
 
 // NICHolder is implemented by machines that keep both ends of their network

@@ -170,6 +170,7 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 		Disks: disks, NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
 		WatchdogDevice: g.Spec.WatchdogDevice,
 		Dir:            g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec),
+		AnonymousRAM: k.AnonymousRAM,
 	}
 }
 

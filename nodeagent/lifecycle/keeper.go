@@ -32,6 +32,8 @@ type Config struct {
 	QEMU    probe.Info // what that binary supports
 	Jail    Jail
 
+	AnonymousRAM bool // see qemu.Config
+
 	Jobs       admission.Dir
 	JobBridges []string // those that jobs may use
 }

@@ -20,6 +20,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/vmm"
+	"fermata/vmm/descriptor"
 )
 
 // Upper limits for the memory that a manifest can make an agent allocate, in bytes.
@@ -143,11 +144,10 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 	}
 	defer f.Close()
 	if mem.OfProcess() {
-		dst := io.NewOffsetWriter(f, mem.Offset)
-		if err := zero(ctx, dst, io.NewSectionReader(f, mem.Offset, int64(mem.Size))); err != nil {
+		if err := zeroData(ctx, f, mem); err != nil {
 			return fmt.Errorf("clear memory: %w", err)
 		}
-		return b.readObject(ctx, obj, dst)
+		return b.readObject(ctx, obj, io.NewOffsetWriter(f, mem.Offset))
 	}
 	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, mem.Offset, int64(mem.Size)); err != nil {
 		return fmt.Errorf("clear memory file: %w", err)
@@ -188,6 +188,22 @@ func (b bytesAt) WriteAt(p []byte, off int64) (int, error) {
 		return n, io.ErrShortWrite
 	}
 	return n, nil
+}
+
+// zeroData clears the pages of anonymous memory that exist. If it read the others, the kernel would map its
+// page of zeros there, and the guest would get no huge pages.
+func zeroData(ctx context.Context, f *os.File, mem vmm.Memory) error {
+	data, err := descriptor.Data(f, mem.Offset, int64(mem.Size))
+	if err != nil {
+		return err
+	}
+	for e := range data.All() {
+		at := mem.Offset + e.Off
+		if err := zero(ctx, io.NewOffsetWriter(f, at), io.NewSectionReader(f, at, e.Len)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // zero clears the memory behind src and dst. It writes only where the memory is not zero already.

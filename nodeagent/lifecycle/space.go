@@ -45,7 +45,9 @@ func (k *Keeper) spaceFor(cluster string) (_ *space, err error) {
 	if s.state, err = measure(k.Host.GuestsDir()); err != nil {
 		return nil, err
 	}
-	if s.memory, err = measure(k.Host.MemoryDir); err != nil {
+	if k.AnonymousRAM {
+		s.memory = &fileSystem{free: math.MaxInt64} // memory takes no space in files
+	} else if s.memory, err = measure(k.Host.MemoryDir); err != nil {
 		return nil, err
 	}
 	if s.memory.device == s.state.device {

@@ -149,6 +149,11 @@ func (c Config) sleepGlobals() []string {
 }
 
 func (c Config) memoryObject() string {
+	if c.AnonymousRAM {
+		// KSM would remove the write protection of the pages that it merges.
+		return fmt.Sprintf("memory-backend-ram,id=%s,size=%d,merge=off,x-use-canonical-path-for-ramblock-id=off",
+			ramID, c.MemoryBytes)
+	}
 	return jsonArgument(map[string]any{
 		"qom-type": "memory-backend-file",
 		"id":       ramID,

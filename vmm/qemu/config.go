@@ -106,6 +106,9 @@ type Config struct {
 	Dir string `json:"dir"`
 	// MemoryDir is the directory of the RAM file, on tmpfs or hugetlbfs.
 	MemoryDir string `json:"memory_dir"`
+	// AnonymousRAM gives the guest private memory of the QEMU process, which more kernels can write-protect. The
+	// RAM file stays empty, and only marks the process for EndStrays. It does not work with SaveMigrate.
+	AnonymousRAM bool `json:"anonymous_ram,omitempty"`
 
 	// Confine restricts what QEMU may do on the host.
 	Confine Confinement `json:"confine,omitzero"`

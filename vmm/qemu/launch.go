@@ -81,7 +81,16 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := state.takeBackRAM(); err != nil {
 		return nil, err
 	}
-	return m, nil
+	if !cfg.AnonymousRAM {
+		return m, nil
+	}
+	if state, err = m.withAnonymousRAM(ctx); err != nil {
+		return nil, err
+	}
+	if err := state.write(); err != nil {
+		return nil, err
+	}
+	return newMachine(state, proc, m.monitor), nil
 }
 
 // prepare fills in the defaults that depend on the host, and checks that the
@@ -116,6 +125,7 @@ func (c Config) supportedBy(i probe.Info) error {
 	p.unless(slices.Contains(i.CPUModels, model), "cpu model %s: QEMU %s does not know it", model, i.Version)
 	p.unless(i.HasDgram || len(c.NICs) == 0, "network cards: QEMU %s lacks -netdev dgram; use QEMU 7.2 or newer", i.Version)
 	p.unless(i.HasXenSave || c.Save != SaveXen, "save method xen: QEMU %s lacks xen-save-devices-state", i.Version)
+	p.unless(c.Save != SaveMigrate || !c.AnonymousRAM, "anonymous memory: a migration cannot leave it out; use shared memory")
 	p.unless(i.HasSandbox || !c.Confine.Sandbox, "sandbox: QEMU %s was built without seccomp", i.Version)
 	if err := p.join(); err != nil {
 		return fmt.Errorf("%s: %w: %w", i.Binary, vmm.ErrUnsupported, err)

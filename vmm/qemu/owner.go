@@ -57,7 +57,7 @@ type launched struct{ State }
 func (o launched) saving(mon *monitor.Monitor) devstate.Machine {
 	return devstate.Machine{
 		Monitor: mon, RAMBytes: o.Config.MemoryBytes,
-		Memory:        []vmm.Memory{{Name: ramID, Path: o.MemoryPath, Size: o.Config.MemoryBytes}},
+		Memory:        o.memory(),
 		Configuration: o.Fingerprint.Machine,
 		CheckBlocks:   func([]ramblock.Block) error { return nil },
 	}

@@ -37,8 +37,10 @@ func createRAM(c Config) error {
 	if err != nil {
 		return fmt.Errorf("create guest memory: %w", err)
 	}
-	err = errors.Join(f.Truncate(int64(c.MemoryBytes)), f.Close())
-	if err != nil {
+	if !c.AnonymousRAM {
+		err = f.Truncate(int64(c.MemoryBytes))
+	}
+	if err := errors.Join(err, f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("create guest memory: %w", err), os.Remove(path))
 	}
 	return nil
@@ -47,6 +49,9 @@ func createRAM(c Config) error {
 // fitForRAM returns an error if the file system cannot hold the guest's memory. It counts
 // freed bytes as free, because others are about to release them.
 func fitForRAM(c Config, fs unix.Statfs_t, freed uint64) error {
+	if c.AnonymousRAM {
+		return nil
+	}
 	switch fs.Type {
 	case unix.TMPFS_MAGIC:
 	case unix.HUGETLBFS_MAGIC:

@@ -34,6 +34,9 @@ type State struct {
 	ConsolePath  string `json:"console_path"`
 	LogPath      string `json:"log_path"` // QEMU's own messages
 
+	// AnonymousMemory is where the process has the guest's RAM, if Config.AnonymousRAM is set.
+	AnonymousMemory []vmm.Memory `json:"anonymous_memory,omitempty"`
+
 	// Foreign is set for an adopted machine. We have no RAM file, console or log for
 	// such a machine, and must not remove its sockets.
 	Foreign *Foreign `json:"foreign,omitempty"`
@@ -48,8 +51,12 @@ func newState(c Config, d Fingerprint, pid int) (State, error) {
 	if err != nil {
 		return State{}, err
 	}
+	version := stateVersion
+	if c.AnonymousRAM {
+		version = anonymousVersion
+	}
 	return State{
-		Version: stateVersion, PID: id.PID, Started: id.Started, BootID: id.BootID,
+		Version: version, PID: id.PID, Started: id.Started, BootID: id.BootID,
 		Config: c, Fingerprint: d,
 		MemoryPath: c.memoryPath(), MemoryInode: ram,
 		QMPPath: c.qmpPath(), WatchdogPath: c.watchdogPath(),
@@ -59,8 +66,8 @@ func newState(c Config, d Fingerprint, pid int) (State, error) {
 
 // open begins to watch the machine's process. The error wraps vmm.ErrGone if it has ended.
 func (s State) open() (*process.Process, error) {
-	if s.Version != stateVersion {
-		return nil, fmt.Errorf("machine state has version %d, but this program supports only %d: %w", s.Version, stateVersion, vmm.ErrUnsupported)
+	if s.Version != stateVersion && s.Version != anonymousVersion {
+		return nil, fmt.Errorf("machine state has version %d, but this program supports at most %d: %w", s.Version, anonymousVersion, vmm.ErrUnsupported)
 	}
 	return s.Process().Open()
 }

@@ -9,6 +9,8 @@ type Agent struct {
 	StateDir  string `yaml:"state_dir"`
 	MemoryDir string `yaml:"memory_dir"`
 
+	GuestMemory string `yaml:"guest_memory"`
+
 	Repository Repository `yaml:",inline"`
 
 	Listen          string   `yaml:"listen"`

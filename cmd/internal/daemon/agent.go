@@ -17,6 +17,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/vmm/qemu"
 )
 
 // agentConfig converts the configuration file f to the configuration of the agent.
@@ -25,7 +26,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		return nodeagent.Config{}, err
 	}
 	cfg := nodeagent.Config{
-		Name: f.Name, StateDir: f.StateDir, MemoryDir: f.MemoryDir,
+		Name: f.Name, StateDir: f.StateDir, MemoryDir: f.MemoryDir, GuestMemory: qemu.MemoryKind(f.GuestMemory),
 		Repository: repository.Config{
 			Dir: f.Repository.Dir, Compression: f.Storage.Compression, WriteBytesPerSecond: f.Storage.MiBPerS << 20,
 			Direct: f.Storage.Direct, Preallocate: f.Storage.Preallocate,
