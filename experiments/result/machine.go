@@ -20,6 +20,9 @@ type Machine struct {
 	LoadAverage float64 `json:"load_average"` // in the minute before the experiment began
 	// StealPercent is the share of the run in which a hypervisor withheld the worst processor (see Steal).
 	StealPercent float64 `json:"steal_percent,omitempty"`
+
+	Processor string `json:"processor,omitempty"` // name and family/model; empty if it was not recorded
+	KVM       bool   `json:"kvm,omitempty"`       // the machine has /dev/kvm
 }
 
 // QEMU is the program that runs the guests of experiments.
@@ -43,7 +46,12 @@ func Here(ctx context.Context) (Machine, error) {
 	if err != nil {
 		return Machine{}, err
 	}
+	processor, err := readProcessor()
+	if err != nil {
+		return Machine{}, err
+	}
 	return Machine{
+		Processor: processor, KVM: hasKVM(),
 		CPUs: runtime.NumCPU(), MemoryBytes: info.Totalram * uint64(info.Unit),
 		Kernel: kernelNumbers(unix.ByteSliceToString(uts.Release[:])), QEMU: version,
 		LoadAverage: round(float64(info.Loads[0]) / loadUnit),
@@ -63,6 +71,9 @@ func QEMUVersion(ctx context.Context, program string) (string, error) {
 func (m Machine) String() string {
 	text := fmt.Sprintf("%d CPUs, %.0f GiB, Linux %s, QEMU %s, load average %s at the start",
 		m.CPUs, float64(m.MemoryBytes)/(1<<30), m.Kernel, m.QEMU, number(m.LoadAverage))
+	if m.Processor != "" {
+		text = m.Processor + ", " + text
+	}
 	if m.StealPercent > 0 {
 		text += fmt.Sprintf(", steal time %.1f %%", m.StealPercent)
 	}

@@ -38,7 +38,7 @@ func TestHere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if m.CPUs < 1 || m.MemoryBytes < 1<<28 || m.Kernel == "" || m.QEMU == "" || m.LoadAverage < 0 || m.LoadAverage > 1e5 {
+	if m.CPUs < 1 || m.Processor == "" || m.MemoryBytes < 1<<28 || m.Kernel == "" || m.QEMU == "" || m.LoadAverage < 0 || m.LoadAverage > 1e5 {
 		t.Errorf("%+v", m)
 	}
 }
