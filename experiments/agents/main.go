@@ -7,6 +7,10 @@
 // through a TCP stream. They also send them to a receiver outside the cluster, which may get them
 // only after a checkpoint has been committed. Every second pair of endings is followed by a rollback.
 // Datagrams that have left too early then arrive outside a second time.
+//
+// The silence of a guest includes the time in which it waits for a processor. Its pause does not: it
+// is the time by which the guest's clock falls behind. Both include steal time, so the result also has
+// each figure without the steal time that fell into it.
 package main
 
 import (

@@ -3,6 +3,10 @@
 //
 // With lazy disks, the guests run at once. The peer is Fermata with --eager-disks, which first copies
 // the image to the node, once for all guests. The node's cache is empty before each measurement.
+//
+// The guests boot from a RAM disk. Before they answer, all read the same 16 MiB from all over their
+// disks; this amount (-read) largely decides the result. Each writes 64 MiB before the checkpoint. The
+// times include the boot, and the bytes include memory, metadata and background copying.
 package main
 
 import (

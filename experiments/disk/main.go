@@ -4,6 +4,16 @@
 // Fermata reads disks while the guest runs. Its peers are Fermata with --mode stop, and QEMU's savevm
 // and blockdev-backup. QEMU's copy-before-write filter without a reader shows what the copies alone
 // cost. Each cell has its own guest and storage, so that nothing is stored before.
+//
+// A guest of 128 MiB fills its disks with incompressible data, and takes the checkpoint "first".
+// "next" follows 16 MiB more in one piece, and "scattered" 16 blocks of 64 KiB, one in each MiB.
+// "warm" and "cold" are full checkpoints with and without the overlay in the host's page cache. During
+// "loaded", the guest reads and writes random blocks of 64 KiB. Its throughput includes the pause; its
+// latency does not, because its clock stops. savevm copies no disk data, and blockdev-backup saves no
+// memory.
+//
+// The speed of a machine drifts, which looks like a difference between cells. With -turns, the guests
+// of all cells stay alive and are checkpointed in turn.
 package main
 
 import (

@@ -8,6 +8,41 @@
 //
 // Start with Cluster, which describes the guests before a run, and Summary, which has the
 // results after it. DiskGuest describes another kind of guest, which runs the host's commands.
+//
+// # Console
+//
+// The guests print these kinds of lines. Each is followed by when it is printed, and by its keys.
+//
+//   - READY (user space is up, addresses are set): guest uptime kernel role count
+//   - TICK (each second): n uptime wall
+//   - MPI-START, MPI-ITER, MPI-DONE (g1): n iterations iteration ranks residual checksum uptime seconds
+//   - MPI-EXIT (g1, launcher has ended): status
+//   - CANARY-START (all peers answered): me peers interval size uptime
+//   - CANARY (each second): me phase sent received missing doubled reordered corrupt gap
+//   - CANARY-KERNEL (at the end): me, the kernel's counters of drops and TCP errors, and broken
+//     connections
+//   - CANARY-FINAL (at the end, per wire and peer): me from wire sent received lost doubled reordered gap
+//   - CANARY-END (after the last CANARY-FINAL): me peers wires corrupt
+//   - DIRTY-START (the memory is filled): pages ballast threads rate address uptime
+//   - DIRTY (each second): pages generation written rate gap bad records bad-records uptime
+//   - DIRTY-BAD (a page has wrong content (the first 16)): page generation fault found-page
+//     found-generation
+//   - DIRTY-END (at the end, about the whole run): as DIRTY
+//   - DIRTY-EXIT (the program has ended): status
+//   - SECRET-START (the secret is in memory): bytes status (of fermata-guest; -1 if not run) uptime
+//   - SECRET (when it has changed): state (whole, zero or torn) uptime
+//   - RESTARTED (fermata-guest watch has noticed a restart): told (JSON)
+//   - HPCC-START (g1, at the start): n ranks uptime
+//   - HPCC (g1, every 5 s): section uptime
+//   - HPCC-DONE (g1): status success n hpl-seconds hpl-passed hpl-failed ptrans-residual
+//     random-access-errors fft-error
+//   - TALLY-START (the writer to Redis knows its master): n keys uptime
+//   - TALLY (each second): n bad reconnects failovers syncs scans lone master replicas uptime
+//   - TALLY-BAD (a reply or a key is wrong (the first 16)): what host want got
+//   - POWEROFF (with fermata.end=poweroff): guest
+//
+// uptime and gap are in seconds of the guest's monotonic clock, which stops while the guest is paused.
+// wall is the guest's real-time clock.
 package guests
 
 import (

@@ -4,6 +4,12 @@
 // Each load runs in two labs, one with pacing and one without, which take turns. The cost is the
 // time until a checkpoint is durable and the processor time until then. The gain is that the
 // guests' streams stall less.
+//
+// A lab takes six full checkpoints into an empty repository, each followed by an incremental one. The
+// idle guest has 512 MiB, has filled half of it, and sleeps. The writing one also rewrites 64 MiB at
+// 20 MiB/s. Streaming are two guests on two nodes, which send each other 60 datagrams a second on each
+// of three wires. Processor time is that of all daemons and guests; "added" is that time minus what
+// they use in as much time without a checkpoint.
 package main
 
 import (

@@ -3,6 +3,11 @@
 //
 // Each subject boots its own guest and runs the same workloads in it, one after the other. After
 // each workload it takes full checkpoints, with nothing stored before.
+//
+// The guest keeps its page cache from one workload to the next. QEMU's methods save only memory.
+// Fermata also stores the overlay and the boot files, and either the hashes of the base image or,
+// without references, its pages. The time to hash the base image is not included, because the agent
+// does that when the guest starts. Restarts find all files in the host's page cache.
 package main
 
 import (

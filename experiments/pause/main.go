@@ -10,6 +10,13 @@
 //
 // Each guest that boots is checkpointed many times. All images are written to the same file
 // system, by default in memory. They count as durable when they have been synced to it.
+//
+// All guests have one vCPU and nearly incompressible memory, of which they rewrite 64 MiB at 20 MiB/s.
+// Stop-and-copy is stop, migrate to a file without a limit on bandwidth, and cont; the host measures
+// its pause. The guest of background-snapshot has anonymous memory, with which that method is fastest.
+// Its pause lasts from the event STOP to RESUME, or is QEMU's downtime if one of them is missing. For
+// Fermata, the agent reports the pause and its parts. The result also has the longest silence of the
+// guest's console, which prints every 5 ms.
 package main
 
 import (

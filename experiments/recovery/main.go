@@ -1,5 +1,9 @@
 // Command recovery measures how long a cluster is down when one of its nodes dies and nobody is at the
 // console. It also simulates a month of failures, to compare the interval that "auto" chooses with Daly's.
+//
+// Four idle guests run on three nodes, with a checkpoint every 5 s. At a random time, a node is cut
+// off, and its processes are killed. All times count from then. A node renews its lease every third of
+// it, so its loss is often noticed in less than a whole lease.
 package main
 
 import (

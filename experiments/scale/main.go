@@ -1,5 +1,9 @@
 // Command scale measures a coordinator with up to a thousand nodes. The coordinator, its etcd, gRPC and TLS
 // are real. The agents run in this process, and their guests are only a few pages of memory.
+//
+// The agents run the real state machine, but have no links to each other, and checkpoints store
+// nothing new. Messages, bytes and processor time are for one node and one checkpoint; the time
+// includes etcd and heartbeats.
 package main
 
 import (

@@ -3,6 +3,10 @@
 // nothing may be left on one.
 //
 // With -demo it shows one MPI job instead, and with -measure it measures what checkpoints cost and gain.
+//
+// The scheduler's share of a delay includes the time that a requeued job waits, and the length of an
+// outage. Ours is the last checkpoint and the restart. experiments/slurmsite/with-newer-slurm runs the
+// command with the Slurm of a later Debian release, in overlays, so that the machine keeps its own.
 package main
 
 import (

@@ -1,6 +1,12 @@
 // Command soak runs a cluster with automatic checkpoints and recovery for a long time, and breaks something
 // at random now and then. It only records what happens. The records are judged afterwards, so a long run can
 // consist of slices.
+//
+// No datagram may be missing, duplicated, reordered, corrupt or later than the pause budget. Each
+// fatal fault, and no other, must be followed by one recovery from the newest checkpoint, and
+// checkpoints must go on. The daemons' memory and descriptors, etcd and the repository may be at most
+// 1.5 times as large in the last third of a slice as in the second. A daemon that is killed begins
+// afresh, so a slow leak in it can go unnoticed.
 package main
 
 import (

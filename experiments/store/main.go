@@ -5,6 +5,11 @@
 // The images come from checkpoints that the experiment takes of several guests, in several
 // generations. All files are in memory (tmpfs), so no disk is measured. The experiment also
 // measures the parts of Fermata's work separately, to show how much time is spent on anything else.
+//
+// The step "full" stores the first generation, "next" the second and the third, and "unchanged" the
+// third again. "restore" restores the last one, and "prune" forgets the first. Like a node agent,
+// Fermata stores all generations in one process, and asks the file system where the holes are. The
+// other tools read the holes, and restic always encrypts.
 package main
 
 import (

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fermata/experiments/result"
+)
+
+const top = "../.."
+
+func TestPages_AgreeWithTheResults(t *testing.T) {
+	kept, err := readResults(top)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all string
+	for _, page := range pages {
+		text, err := os.ReadFile(filepath.Join(top, page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		want, err := fill(string(text), kept)
+		if err != nil {
+			t.Errorf("%s: %v", page, err)
+		} else if want != string(text) {
+			t.Errorf("%s differs from %s\n\tinstead: go run ./experiments/figures", page, resultsDir)
+		}
+		all += want
+	}
+	blocks := []string{"machines", "headlines"}
+	for name := range tables {
+		blocks = append(blocks, name)
+	}
+	for _, name := range blocks {
+		if n := strings.Count(all, "\n<!--"+name+"-->\n"); n != 1 {
+			t.Errorf("the pages have the block %s %d times, want once", name, n)
+		}
+	}
+	for name := range kept {
+		if !strings.Contains(all, "/"+name+".json)") {
+			t.Errorf("no table shows %s.json\n\tinstead: replace the earlier result, or add a table to tables.go", name)
+		}
+	}
+}
+
+// measured returns results with one document.
+func measured(t *testing.T, name string, m result.Machine, rows string) results {
+	t.Helper()
+	d := result.Document[row]{Machine: m}
+	if err := json.Unmarshal([]byte(rows), &d.Rows); err != nil {
+		t.Fatal(err)
+	}
+	return results{name: d}
+}
+
+func TestFill_RewritesOnlyBlocks(t *testing.T) {
+	m := result.Machine{
+		CPUs: 4, Processor: "Chip 9", KVM: true, MemoryBytes: 8 << 30, Kernel: "6.1", QEMU: "8.2", LoadAverage: 1,
+	}
+	kept := measured(t, "recovery", m, `[
+		{"lease_s": 10, "noticed_s": {"n": 3, "values": [9, 7.5, 8.5]}, "answered_s": 1234.4},
+		{"lease_s": 2, "noticed_s": 0.256},
+		{"month": {"learnt": true}}]`)
+	got, err := fill("a\n<!--machines-->\nstale\n<!--end-->\nb\n<!--recovery-->\n<!--end-->\nc\n", kept)
+	want := `a
+<!--machines-->
+- Machine 1: 4 CPUs (Chip 9), 8 GiB, Linux 6.1, QEMU 8.2, KVM available.
+<!--end-->
+b
+<!--recovery-->
+` + "`go run ./experiments/recovery`" + `
+([data](../experiments/results/recovery.json), machine 1, load 1)
+
+| lease, s | noticed, s | last guest answers, s |
+|---|---|---|
+| 10 | 8.5 (8–8.8) | 1,234 (1,234–1,234) |
+| 2 | 0.26 (0.26–0.26) |  |
+
+<!--end-->
+c
+`
+	if err != nil || got != want {
+		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
+	}
+}
+
+func TestFill_RefusesWhatItCannotFill(t *testing.T) {
+	kept := measured(t, "recovery", result.Machine{}, `[{"lease_s": 10, "renamed_s": 1, "answered_s": 1}]`)
+	for name, want := range map[string]string{
+		"recovery":  `nothing for the column "noticed, s"`,
+		"headlines": "pause.json has no figure",
+		"typo":      "no such table",
+	} {
+		_, err := fill("<!--"+name+"-->\n<!--end-->\n", kept)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("block %s: %v, want %q", name, err, want)
+		}
+	}
+}

@@ -1,0 +1,167 @@
+package main
+
+// The smallest and the largest guest of the experiment pause.
+const (
+	small = "memory_bytes=536870912"
+	large = "memory_bytes=4294967296"
+)
+
+const mib = 1 << 20
+
+// tables holds the tables by the names of their blocks.
+var tables = map[string]table{
+	"pause": {result: "pause", command: "pause -n 10 -boots 1", by: []string{"method"}, columns: []column{
+		{"method", label("method")},
+		{"512 MiB: pause, ms", only(small, spread("pause_ms"))},
+		{"4 GiB: pause, ms", only(large, spread("pause_ms"))},
+		{"durable, s", only(large, medianIn(1000, "durable_ms"))},
+		{"stored, MiB", only(large, medianIn(mib, "stored_bytes"))},
+	}},
+	"cut": {result: "cut", command: "cut", where: "nodes=2;guests=2|4|8", by: []string{"guests"}, columns: []column{
+		{"guests", label("guests")},
+		{"coloured", only("cut=coloured;slow_node=false", spread("pause_ms"))},
+		{"barrier", only("cut=barrier;slow_node=false", spread("pause_ms"))},
+		{"late: coloured", only("cut=coloured;slow_node=true", spread("pause_ms"))},
+		{"late: barrier", only("cut=barrier;slow_node=true", spread("pause_ms"))},
+		{"coloured skew", only("cut=coloured;slow_node=false", median("skew_ms"))},
+	}},
+	"pacing": {result: "pacing", command: "pacing -rounds 2", by: []string{"load"}, columns: []column{
+		{"load", label("load")},
+		{"durable, ms", only("paced=true", spread("full.durable_ms"))},
+		{"unpaced", only("paced=false", spread("full.durable_ms"))},
+		{"longest stall, ms", only("paced=true", largest("longest_stall_ms"))},
+		{"unpaced", only("paced=false", largest("longest_stall_ms"))},
+	}},
+	"disk-turns": {result: "disk-turns", command: "disk -turns 20", where: "disks=1|2|4", by: []string{"disks"},
+		columns: []column{
+			{"disks", label("disks")},
+			{"empty", only("written_mib=0", spread("pause_ms"))},
+			{"4 GiB written", only("written_mib=4096", spread("pause_ms"))},
+		}},
+	"disk": {result: "disk", command: "disk -n 1", where: "disks=1;written_mib=4096", by: []string{"arm"},
+		columns: []column{
+			{"method", label("arm")},
+			{"first: pause, ms", only("checkpoint=first", median("pause_ms"))},
+			{"durable, s", only("checkpoint=first", median("durable_s"))},
+			{"next: read, MiB", only("checkpoint=next", median("read_mib"))},
+			{"load before, MiB/s", median("before.mib_per_s")},
+			{"during", median("during.mib_per_s")},
+		}},
+	"pagecache": {result: "pagecache", command: "pagecache", where: "workload=copy", by: []string{"method"},
+		columns: []column{
+			{"method", label("method")},
+			{"stored, MiB", median("stored_mib")},
+			{"durable, s", median("durable_s")},
+			{"restart, s", median("restart_s")},
+		}},
+	"deploy": {result: "deploy", command: "deploy", where: "guests=1|8", by: []string{"guests", "operation"},
+		columns: []column{
+			{"guests", label("guests")},
+			{"operation", label("operation")},
+			{"lazy, s", median("lazy.answer_s")},
+			{"eager, s", median("eager.answer_s")},
+			{"lazy, MiB", median("lazy.read_mib")},
+			{"eager, MiB", median("eager.read_mib")},
+		}},
+	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
+		{"path", label("arm")},
+		{"64 B: frames/ms", only("frame_bytes=64", medianIn(1000, "frames_per_s"))},
+		{"round trip, µs", only("frame_bytes=64", median("round_trip_us"))},
+		{"9,014 B: Gbit/s", only("frame_bytes=9014", median("gbit_per_s"))},
+	}},
+	"loss": {result: "loss", command: "loss -guests 2", by: []string{"arm"}, columns: []column{
+		{"arm", label("arm")},
+		{"restarts", largest("restarts")},
+		{"sent", sum("sent")},
+		{"lost", sum("lost")},
+		{"otherwise wrong", sum("doubled", "reordered", "corrupt", "broken")},
+		{"longest TCP gap, ms", only("wire=tcp", largest("gap_ms"))},
+	}},
+	"recovery": {result: "recovery", command: "recovery", where: "lease_s=*", by: []string{"lease_s"},
+		columns: []column{
+			{"lease, s", label("lease_s")},
+			{"noticed, s", spread("noticed_s")},
+			{"last guest answers, s", spread("answered_s")},
+		}},
+	"interval": {result: "recovery", command: "recovery", where: "month=*", columns: []column{
+		{"MTBF known", only("month.learnt=false", spread("month.over_daly"))},
+		{"MTBF learnt", only("month.learnt=true", spread("month.over_daly"))},
+	}},
+	"scale": {result: "scale", command: "scale", by: []string{"nodes"}, columns: []column{
+		{"nodes", label("nodes")},
+		{"last cut, ms", spread("last_cut_ms")},
+		{"commit, ms", spread("commit_ms")},
+		{"memory, MiB", median("peak_mib")},
+		{"re-registration, s", median("registered_s")},
+	}},
+	"slurm": {result: "slurm", command: "slurm", where: "scenario=walltime|preemption|node dies",
+		by: []string{"scenario"}, columns: []column{
+			{"scenario", label("scenario")},
+			{"scheduler, s", median("scheduler_s")},
+			{"Fermata, s", median("ours_s")},
+		}},
+	"slurm-newer": {result: "slurm-26.05", command: "slurm", columns: []column{
+		{"Slurm", label("slurm")},
+		{"scenarios", count},
+		{"failed", only("finding=*", count)},
+	}},
+	"slurm-overhead": {result: "slurm-overhead", command: "slurm -measure 3 -scenarios overhead", columns: []column{
+		{"without checkpoints, s", only("scenario=overhead, every never", spread("work_s"))},
+		{"with, s", only("scenario=overhead, every auto", spread("work_s"))},
+	}},
+	"slurm-failures": {result: "slurm-failures", command: "slurm -measure 6 -scenarios failures", columns: []column{
+		{"no checkpoints", only("scenario=failures, every never", spread("allocated_s"))},
+		{"`auto`", only("scenario=failures, every auto", spread("allocated_s"))},
+		{"every 2 s", only("scenario=failures, every 2s", spread("allocated_s"))},
+		{"every 40 s", only("scenario=failures, every 40s", spread("allocated_s"))},
+	}},
+	"agents": {result: "agents", command: "agents", columns: []column{
+		{"endings", only("phase=all", sum("endings"))},
+		{"datagrams", only("phase=all", sum("sent"))},
+		{"lost or wrong", only("phase=all", sum("lost", "doubled", "reordered", "corrupt", "leaked"))},
+		{"longest silence, ms", only("phase=all", largest("silence_ms"))},
+		{"without endings", only("ending=none", largest("silence_ms"))},
+	}},
+	"matrix": {result: "matrix", command: "matrix", columns: []column{
+		{"cells", count},
+		{"with findings", only("findings=*", count)},
+		{"longest silence, s", largest("silence_s")},
+	}},
+	"soak": {result: "soak", command: "soak -for 97m -rate 3", columns: []column{
+		{"minutes", sum("minutes")},
+		{"checkpoints", sum("checkpoints")},
+		{"faults", sum("faults")},
+		{"slowest recovery, s", largest("slowest_s")},
+	}},
+	"sim": {result: "sim", command: "sim", columns: []column{
+		{"seeds", only("bug=", largest("seeds"))},
+		{"steps", sum("steps")},
+		{"deliberate bugs found", only("bug=*;invariant=*", count)},
+	}},
+	"database": {result: "database", command: "database", columns: []column{
+		{"checkpoints", largest("checkpoints")},
+		{"restarts", count},
+		{"intact transfers", largest("transfers")},
+	}},
+	"store": {result: "store", command: "store", by: []string{"tool"}, columns: []column{
+		{"tool", label("tool")},
+		{"store, MB/s", only("step=full", median("mb_per_s"))},
+		{"restore, MB/s", only("step=restore", median("mb_per_s"))},
+		{"three generations, MB", only("step=next", medianIn(1e6, "stored_bytes"))},
+	}},
+	"storescale": {result: "storescale", command: "storescale", by: []string{"pages"}, columns: []column{
+		{"pages, millions", medianIn(1e6, "pages")},
+		{"index, MiB", median("index_mib")},
+		{"open, s", median("open_s")},
+		{"plan a prune, s", median("plan_prune_s")},
+	}},
+	"overhead": {result: "overhead", command: "overhead", by: []string{"arm"}, columns: []column{
+		{"checkpoints", label("arm")},
+		{"time for fixed work, relative", spread("over_none")},
+	}},
+	"freed": {result: "freed", command: "freed", by: []string{"guest"}, columns: []column{
+		{"guest", label("guest")},
+		{"stored, MiB", median("stored_mib")},
+		{"boot, s", median("boot_s")},
+	}},
+}
