@@ -40,7 +40,12 @@ func NewKey(random io.Reader) (Key, error) {
 func ParseKey(text []byte) (Key, error) {
 	var k Key
 	found := false
-	for line := range bytes.Lines(text) {
+	// Editors on Windows begin a file with a byte order mark. PowerShell writes UTF-16, in which each
+	// character of a key has a zero byte beside it.
+	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
+		text = bytes.ReplaceAll(text[2:], []byte{0}, nil)
+	}
+	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
 		words := strings.Fields(string(line))
 		if len(words) == 0 || strings.HasPrefix(words[0], "#") {
 			continue

@@ -29,6 +29,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"fermata/protocol/typed"
 )
 
 // Files contains the paths of the PEM files of one identity.
@@ -267,7 +269,7 @@ var errNoCertificate = errors.New("the file contains no certificate")
 // Authorities returns the authorities whose certificates are in data, the contents of a PEM file.
 func Authorities(data []byte) (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(data) {
+	if !pool.AppendCertsFromPEM(typed.PEM(data)) {
 		return nil, errNoCertificate
 	}
 	return pool, nil
@@ -286,5 +288,5 @@ func readPEM(path string) ([]byte, error) {
 	if len(data) > maxPEMBytes {
 		return nil, fmt.Errorf("load identity: %s is larger than %d bytes", path, maxPEMBytes)
 	}
-	return data, nil
+	return typed.PEM(data), nil
 }

@@ -56,6 +56,16 @@ func YAML(data []byte) []byte {
 	return append(out, data[done:]...)
 }
 
+// PEM is Text for a file with keys or certificates. It also removes the indentation and the odd blanks
+// that they get when they are pasted, and the byte order marks of files that were concatenated.
+func PEM(data []byte) []byte {
+	var out []byte
+	for line := range bytes.Lines(oddForm.ReplaceAllFunc(Text(data), plainBlank)) {
+		out = append(append(out, bytes.TrimSpace(line)...), '\n')
+	}
+	return out
+}
+
 func isAny(c byte, of string) bool { return strings.IndexByte(of, c) >= 0 }
 
 func plainBlank(b []byte) []byte {

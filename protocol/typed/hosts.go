@@ -17,24 +17,19 @@ var (
 )
 
 // Hosts expands a list of at most limit hosts in Slurm's notation: cn[001-004,007],login1. Commas or
-// spaces separate the elements. An element may have several ranges and a port. A list that begins
-// with unix: is the path of one socket.
+// spaces separate the elements. An element may have several ranges and a port. An element that begins
+// with unix: is the path of a socket, and ends only at a comma.
 func Hosts(s string, limit int) ([]string, error) {
-	if strings.HasPrefix(s, "unix:") {
-		return []string{s}, nil
-	}
-	depth := 0
-	elements := strings.FieldsFunc(s, func(r rune) bool {
-		switch r {
-		case '[':
-			depth++
-		case ']':
-			depth--
-		}
-		return depth == 0 && (r == ',' || blank(r))
-	})
 	var hosts []string
-	for _, element := range elements {
+	for rest := s; ; {
+		var element string
+		if element, rest = nextHost(rest); element == "" {
+			return hosts, nil
+		}
+		if strings.HasPrefix(element, "unix:") {
+			hosts = append(hosts, element)
+			continue
+		}
 		if len(element) > maxHostBytes || strings.Count(element, "[") != strings.Count(element, "]") {
 			return nil, notHosts(s)
 		}
@@ -46,7 +41,27 @@ func Hosts(s string, limit int) ([]string, error) {
 			return nil, fmt.Errorf("%s has more than %d names", quote(s), limit)
 		}
 	}
-	return hosts, nil
+}
+
+// nextHost returns the first element of a list, or "" if there is none.
+func nextHost(list string) (element, rest string) {
+	separates := func(r rune) bool { return r == ',' || blank(r) }
+	if list = strings.TrimLeftFunc(list, separates); strings.HasPrefix(list, "unix:") {
+		element, rest, _ = strings.Cut(list, ",")
+		return strings.TrimRightFunc(element, blank), rest
+	}
+	depth := 0
+	for i, r := range list {
+		switch {
+		case r == '[':
+			depth++
+		case r == ']':
+			depth--
+		case depth == 0 && separates(r):
+			return list[:i], list[i:]
+		}
+	}
+	return list, ""
 }
 
 func notHosts(s string) error {

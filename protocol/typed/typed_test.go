@@ -94,7 +94,7 @@ func TestHosts(t *testing.T) {
 		"r[1-2]n[9-10]":       {"r1n9", "r1n10", "r2n9", "r2n10"},
 		"h[1-2]:7410, b:1":    {"h1:7410", "h2:7410", "b:1"},
 		"[::1]:7410 a":        {"[::1]:7410", "a"},
-		"unix:/a[1],b":        {"unix:/a[1],b"},
+		"unix:/a [1],b":       {"unix:/a [1]", "b"},
 	}, map[string]string{
 		"cn[4-1]": "not a list", "cn[1-": "not a list", "cn[a-c]": "not a list", "cn[]": "not a list",
 		"a[1-5],b[1-4]": "more than 8", strings.Repeat("[0-999999999]", 50): "more than 8",
