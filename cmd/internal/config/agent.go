@@ -17,11 +17,11 @@ type Agent struct {
 	Advertise       string   `yaml:"advertise"`
 	FabricListen    string   `yaml:"fabric_listen"`
 	FabricAdvertise string   `yaml:"fabric_advertise"`
-	Coordinators    []string `yaml:"coordinators"`
+	Coordinators    []string `yaml:"coordinators" as:"hosts"`
 
-	Certificate string `yaml:"certificate"`
-	Key         string `yaml:"key"`
-	CA          string `yaml:"ca"`
+	Certificate string `yaml:"certificate" as:"path"`
+	Key         string `yaml:"key" as:"path"`
+	CA          string `yaml:"ca" as:"path"`
 	Plaintext   bool   `yaml:"plaintext"`
 
 	// Storage says how the node writes to the repository.
@@ -35,7 +35,7 @@ type Agent struct {
 	MemoryMiB   int64         `yaml:"memory_mib"`
 	AgentMiB    int64         `yaml:"agent_mib"`
 	CaptureMiB  int64         `yaml:"capture_mib"`
-	QEMU        string        `yaml:"qemu"`
+	QEMU        string        `yaml:"qemu" as:"path"`
 	DrainBudget time.Duration `yaml:"drain_budget"`
 	ConsoleMiB  int64         `yaml:"console_mib"`
 	ScratchMiB  int64         `yaml:"scratch_mib"`
@@ -48,7 +48,7 @@ type Agent struct {
 	AllowedPaths []string `yaml:"allowed_paths"`
 
 	QEMUUser string `yaml:"qemu_user"`
-	Cgroup   string `yaml:"cgroup"`
+	Cgroup   string `yaml:"cgroup" as:"path"`
 
 	Bridges map[string]string `yaml:"bridges"`
 

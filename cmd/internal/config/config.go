@@ -4,41 +4,22 @@
 package config
 
 import (
-	"bytes"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 
-	"go.yaml.in/yaml/v3"
-
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/setting"
 	"fermata/protocol/fault"
 )
 
-// maxBytes limits the size of a configuration file.
-const maxBytes = 1 << 20
-
-// Read decodes a daemon's configuration file. An unknown key is an error that names its line.
+// Read decodes a daemon's configuration file. An error names the line and the key of each problem.
 func Read(path string, into any) error {
-	f, err := os.Open(path)
-	if err != nil {
+	err := setting.Reader{}.Read(path, into)
+	if errors.As(err, new(*fs.PathError)) {
 		return fault.Wrap(fault.Invalid, err, "configuration")
 	}
-	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
-	if err != nil {
-		return fault.Wrap(fault.Invalid, err, "configuration")
-	}
-	if len(data) > maxBytes {
-		return fault.New(fault.Invalid, "%s: larger than %d bytes", path, maxBytes)
-	}
-	d := yaml.NewDecoder(bytes.NewReader(data))
-	d.KnownFields(true)
-	if err := d.Decode(into); err != nil && !errors.Is(err, io.EOF) {
-		return fault.Wrap(fault.Invalid, err, "%s", path)
-	}
-	return nil
+	return err
 }
 
 // AgentPath is the configuration file of this machine's agent.

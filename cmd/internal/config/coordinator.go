@@ -5,22 +5,22 @@ import "time"
 // Coordinator is the content of a coordinator's configuration file. configs/coordinator.yaml
 // explains the fields.
 type Coordinator struct {
-	Listen    []string `yaml:"listen"`
+	Listen    []string `yaml:"listen" as:"hosts"`
 	Advertise string   `yaml:"advertise"`
 
 	Repository Repository `yaml:",inline"`
 
-	Certificate string `yaml:"certificate"`
-	Key         string `yaml:"key"`
-	CA          string `yaml:"ca"`
+	Certificate string `yaml:"certificate" as:"path"`
+	Key         string `yaml:"key" as:"path"`
+	CA          string `yaml:"ca" as:"path"`
 	Plaintext   bool   `yaml:"plaintext"`
 
 	Etcd struct {
-		Embedded    string        `yaml:"embedded"`
-		Endpoints   []string      `yaml:"endpoints"`
-		Certificate string        `yaml:"certificate"`
-		Key         string        `yaml:"key"`
-		CA          string        `yaml:"ca"`
+		Embedded    string        `yaml:"embedded" as:"path"`
+		Endpoints   []string      `yaml:"endpoints" as:"hosts"`
+		Certificate string        `yaml:"certificate" as:"path"`
+		Key         string        `yaml:"key" as:"path"`
+		CA          string        `yaml:"ca" as:"path"`
 		Prefix      string        `yaml:"prefix"`
 		LeaderTTL   time.Duration `yaml:"leader_ttl"`
 

@@ -17,7 +17,7 @@ type Key struct {
 // Repository holds the settings that say where the repository and its key are. They are the
 // same in the configuration files of all daemons.
 type Repository struct {
-	Dir string `yaml:"repository"`
+	Dir string `yaml:"repository" as:"path"`
 	Key Key    `yaml:",inline"`
 }
 

@@ -4,7 +4,6 @@
 package remote
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,11 +12,12 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
 
+	"fermata/cmd/internal/setting"
 	"fermata/protocol/address"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 )
 
 // Environment variables that replace flags.
@@ -34,6 +34,9 @@ const (
 // are. It also holds the operator's certificate, unless operator.yaml names another
 // directory for that.
 const ConfigDir = "/etc/fermata"
+
+// maxCoordinators is far more than a site has.
+const maxCoordinators = 1024
 
 // Names in a lab directory.
 const (
@@ -84,8 +87,8 @@ type Target struct {
 //	coordinator: [head1:7410, head2:7410]
 //	certs: /etc/fermata
 type machineConfig struct {
-	Coordinator []string `yaml:"coordinator"`
-	Certs       string   `yaml:"certs"`
+	Coordinator []string `yaml:"coordinator" as:"hosts"`
+	Certs       string   `yaml:"certs" as:"path"`
 }
 
 // Resolve combines the sources. Flags override the environment, which overrides the
@@ -100,12 +103,16 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	if dir == "" {
 		dir = ConfigDir
 	}
-	machine, err := readMachineConfig(filepath.Join(dir, "operator.yaml"))
+	machine, err := readMachineConfig(filepath.Join(dir, "operator.yaml"), getenv)
 	if err != nil {
 		return Target{}, err
 	}
+	named, err := typed.Hosts(strings.TrimSpace(getenv(EnvCoordinator)), maxCoordinators)
+	if err != nil {
+		return Target{}, fault.Wrap(fault.Invalid, err, "%s", EnvCoordinator)
+	}
 	t := Target{Plaintext: o.Plaintext, Addresses: firstList(
-		o.Coordinator, labAddress(o.Lab), split(getenv(EnvCoordinator)), labAddress(getenv(EnvLab)), machine.Coordinator)}
+		o.Coordinator, labAddress(o.Lab), named, labAddress(getenv(EnvLab)), machine.Coordinator)}
 	if len(t.Addresses) == 0 {
 		return Target{}, fault.New(fault.Invalid, "no coordinator: name it with --coordinator or --lab, %s or %s, or in %s",
 			EnvCoordinator, EnvLab, filepath.Join(dir, "operator.yaml"))
@@ -130,21 +137,12 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	return t, nil
 }
 
-func readMachineConfig(path string) (machineConfig, error) {
-	var c machineConfig
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+func readMachineConfig(path string, getenv func(string) string) (c machineConfig, err error) {
+	err = setting.Reader{Getenv: getenv}.Read(path, &c)
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return c, nil
 	}
-	if err != nil {
-		return c, fmt.Errorf("read configuration: %w", err)
-	}
-	dec := yaml.NewDecoder(bytes.NewReader(data))
-	dec.KnownFields(true)
-	if err := dec.Decode(&c); err != nil {
-		return c, fault.Wrap(fault.Invalid, err, "read configuration %s", path)
-	}
-	return c, nil
+	return c, fmt.Errorf("read configuration: %w", err)
 }
 
 // checkAddress returns an error if addr cannot be the address of a coordinator, or if
@@ -180,16 +178,6 @@ func labCerts(dir string) string {
 		return ""
 	}
 	return filepath.Join(dir, LabCerts)
-}
-
-func split(list string) []string {
-	var words []string
-	for w := range strings.SplitSeq(list, ",") {
-		if w = strings.TrimSpace(w); w != "" {
-			words = append(words, w)
-		}
-	}
-	return words
 }
 
 func first(words ...string) string {

@@ -1,0 +1,92 @@
+// Package setting decodes configuration files into structs, with the parsers of protocol/typed.
+//
+// A field's type, key and tags say which values it takes:
+//
+//	bool, integers, time.Duration   what typed.Bool, typed.Int and typed.Duration read
+//	keys that end in mib, mib_per_s a size or a rate, as a number of MiB
+//	as:"path", or keys that end in  a path; see Reader.Getenv
+//	_dir, _file or _paths
+//	as:"hosts"                      a list of addresses, which may have ranges such as head[1-2]:7410
+//
+// A list of one element needs no brackets. A key without a value is like a missing key.
+package setting
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"reflect"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/typed"
+)
+
+const (
+	maxBytes    = 1 << 20
+	maxProblems = 20
+	// maxValues bounds the values of a file, which aliases and ranges can multiply.
+	maxValues = 1 << 16
+)
+
+// Reader reads configuration files.
+type Reader struct {
+	// Getenv provides the values of ~ and $VAR in paths. If it is nil, they are refused: a file that
+	// a daemon shares with hooks and commands must mean the same in all their environments.
+	Getenv func(string) string
+}
+
+// Read decodes the file at path into the struct that into points to. A file without settings leaves the
+// struct as it is. If the file cannot be read, the error is an *fs.PathError. Otherwise its class is
+// invalid, and it names the line and the key of each problem.
+func (r Reader) Read(path string, into any) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	data, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if len(data) > maxBytes {
+		return fault.New(fault.Invalid, "%s: larger than %d bytes", path, maxBytes)
+	}
+	d := &decoder{Reader: r}
+	if root := d.parse(typed.YAML(data)); root != nil {
+		d.decode(value{node: root}, reflect.ValueOf(into).Elem())
+	}
+	if len(d.problems) > maxProblems {
+		d.problems = append(d.problems[:maxProblems], "and more problems")
+	}
+	if len(d.problems) > 0 {
+		return fault.New(fault.Invalid, "%s: %s", path, strings.Join(d.problems, "\n"))
+	}
+	return nil
+}
+
+// parse returns the only document of a file that is not empty, or nil.
+func (d *decoder) parse(data []byte) (root *yaml.Node) {
+	for documents := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc yaml.Node
+		switch err := documents.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root
+		case err != nil:
+			line, reason := typed.Syntax(data, err)
+			d.problems = append(d.problems, fmt.Sprintf("line %d: not YAML: %s", line, reason))
+			return nil
+		case isNull(doc.Content[0]):
+		case root != nil:
+			d.problem(value{node: &doc}, "a second document begins here, whose settings would have no effect; remove the ---")
+			return root
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
