@@ -70,7 +70,7 @@ func TestMistakes_AreOneLine(t *testing.T) {
 	}{
 		{"", 2, `"fermata" needs a command: `},
 		{"clustr", 2, `did you mean "cluster"`},
-		{"cluster", 2, `"fermata cluster" needs a command: console, create`},
+		{"cluster", 2, `"fermata cluster" needs a command: check, console, create`},
 		{"cluster lst", 2, `did you mean "list"`},
 		{"cluster restart demo", 2, `did you mean "fermata restart demo"? It does this: Restart`},
 		{"cluster rollback demo", 2, `did you mean "fermata rollback demo"?`},

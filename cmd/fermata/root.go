@@ -70,7 +70,9 @@ const (
 
 // run executes the command line in env.Args.
 func run(ctx context.Context, env *app.Env) error {
+	verb.ExpandVariables(env)
 	root := newRootCommand(env)
+	verb.AcceptTyped(root, env)
 	started := noteStart(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil || *started {

@@ -16,6 +16,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/typed"
 )
 
 // cutAuto is the value of --cut that lets the coordinator choose the cut.
@@ -51,8 +52,8 @@ says what to change.
   auto      barrier if a guest was adopted or is on a bridge, otherwise coloured
 
 --finish-by is a time such as 2026-03-01T12:00:00Z, or a duration from now such
-as 90s. If earlier checkpoints suggest that this one may not be durable by then,
-it is not begun, and the exit status is 12 (deadline).
+as 90s. A time without a zone is local. If earlier checkpoints suggest that this
+one may not be durable by then, it is not begun, and the exit status is 12.
 
 With --wait=false, the command prints the operation as soon as it has begun.
 Give its ID to "fermata operations wait".`,
@@ -113,12 +114,12 @@ func parseDeadline(value string, now time.Time) (int64, error) {
 	if value == "" {
 		return 0, nil
 	}
-	at, err := time.Parse(time.RFC3339, value)
-	if d, isNoDuration := time.ParseDuration(value); isNoDuration == nil {
-		at, err = now.Add(d), nil
+	at, err := typed.Time(value, now)
+	if err != nil {
+		return 0, app.Usagef("--finish-by: %w", err)
 	}
-	if err != nil || at.Year() <= 1970 || at.Year() > 2200 { // nanoseconds last until 2262
-		return 0, app.Usagef("--finish-by %s: want a time such as 2026-03-01T12:00:00Z, or a duration such as 90s", value)
+	if at.Year() <= 1970 || at.Year() > 2200 { // nanoseconds last until 2262
+		return 0, app.Usagef("--finish-by %s: want a time between the years 1971 and 2200", value)
 	}
 	return at.UnixNano(), nil
 }

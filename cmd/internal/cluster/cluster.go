@@ -27,6 +27,7 @@ import (
 
 func newClusterCommand(o *operator) *cobra.Command {
 	return verb.Group("cluster", "Create, start, show and stop clusters",
+		newClusterCheckCommand(o),
 		newClusterCreateCommand(o),
 		newClusterListCommand(o),
 		newClusterShowCommand(o),
@@ -260,53 +261,4 @@ func newClusterDeleteCommand(o *operator) *cobra.Command {
 	}), func(args []string) string {
 		return "this deletes cluster " + args[0] + " but keeps its checkpoints"
 	})
-}
-
-func newClusterConsoleCommand(o *operator) *cobra.Command {
-	var follow bool
-	var offset uint64
-	c := &cobra.Command{
-		Use:   "console CLUSTER GUEST",
-		Short: "Print the serial console output of a guest",
-		Example: `  fermata cluster console demo a
-  fermata cluster console demo a --follow`,
-		Args:              verb.Names("CLUSTER", "GUEST"),
-		ValidArgsFunction: o.completeGuests,
-		RunE: func(c *cobra.Command, args []string) error {
-			ctx := c.Context()
-			o.Env.OnInterrupt("the guests keep running")
-			return o.call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
-				stream, err := conn.Console(ctx, &api.ConsoleRequest{Cluster: args[0], Guest: args[1], Offset: offset, Follow: follow})
-				if err != nil {
-					return err
-				}
-				return copyConsole(o.Env.Stdout, o.Env.Stderr, offset, stream)
-			})
-		},
-	}
-	c.Flags().BoolVarP(&follow, "follow", "F", false, "keep printing new output")
-	c.Flags().Uint64Var(&offset, "offset", 0, "number of `bytes` to skip at the beginning")
-	return c
-}
-
-// copyConsole writes the console output to w. If the node no longer has some of the output,
-// copyConsole says so on notes. next is the offset of the first byte that was requested.
-func copyConsole(w, notes io.Writer, next uint64, stream grpc.ServerStreamingClient[api.ConsoleChunk]) error {
-	for {
-		chunk, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if at := chunk.GetOffset(); at > next { // agents of earlier versions send no offset
-			fmt.Fprintf(notes, "%d bytes of older output are no longer available; console_mib in the node's agent.yaml sets how much is kept\n", at-next)
-			next = at
-		}
-		next += uint64(len(chunk.GetData()))
-		if _, err := w.Write(chunk.GetData()); err != nil {
-			return err
-		}
-	}
 }

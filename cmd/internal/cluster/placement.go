@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/typed"
 )
 
 // placement is the parsed value of --on.
@@ -18,7 +20,14 @@ func parseOn(values []string) (placement, error) {
 	p := placement{guests: map[string]string{}}
 	seen := map[string]bool{}
 	for _, value := range values {
-		for entry := range strings.SplitSeq(value, ",") {
+		entries := strings.Split(value, ",")
+		if strings.Contains(value, "[") {
+			var err error
+			if entries, err = typed.Hosts(value, verb.MaxHosts); err != nil {
+				return placement{}, app.Usagef("--on: %w", err)
+			}
+		}
+		for _, entry := range entries {
 			entry = strings.TrimSpace(entry)
 			guest, node, pair := strings.Cut(entry, "=")
 			switch {

@@ -331,7 +331,7 @@ func (s *Server) Console(r *api.ConsoleRequest, stream grpc.ServerStreamingServe
 	if _, err := s.cluster(r.GetCluster()); err != nil {
 		return err
 	}
-	for _, chunk := range []string{"booting\r\n", "ready\r\n"} {
+	for _, chunk := range []string{"\x1b]0;title\abooting\r\n", "ready\r\n"} {
 		if err := stream.Send(&api.ConsoleChunk{Data: []byte(chunk)}); err != nil {
 			return err
 		}

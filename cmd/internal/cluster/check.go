@@ -1,0 +1,54 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
+
+	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/verb"
+)
+
+func newClusterCheckCommand(o *operator) *cobra.Command {
+	var file string
+	c := &cobra.Command{
+		Use:   "check -f FILE",
+		Short: "Check a specification and print it in full",
+		Long: `Check a specification and print it as "fermata cluster create" would send it:
+with all defaults, one entry for each guest, and absolute paths. The output is a
+valid specification. The command needs no coordinator and changes nothing.
+
+The nodes check the kernels and disk images when the cluster starts.`,
+		Example: `  fermata cluster check -f configs/cluster.yaml
+  fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			_, canonical, err := LoadSpec(o.Env, file)
+			if err != nil {
+				return err
+			}
+			if o.Format == render.JSON {
+				if canonical, err = asJSON(canonical); err != nil {
+					return fmt.Errorf("convert specification: %w", err)
+				}
+			}
+			_, err = o.Env.Stdout.Write(canonical)
+			return err
+		},
+	}
+	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
+	verb.Require(c, "file")
+	return o.Reads(c)
+}
+
+// asJSON converts a YAML document to JSON with the same keys.
+func asJSON(document []byte) ([]byte, error) {
+	var tree map[string]any
+	if err := yaml.Unmarshal(document, &tree); err != nil {
+		return nil, err
+	}
+	data, err := json.MarshalIndent(tree, "", "  ")
+	return append(data, '\n'), err
+}

@@ -1,0 +1,98 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/api"
+	"fermata/protocol/text"
+)
+
+func newClusterConsoleCommand(o *operator) *cobra.Command {
+	var follow bool
+	var offset uint64
+	var raw bool
+	c := &cobra.Command{
+		Use:   "console CLUSTER GUEST",
+		Short: "Print the serial console output of a guest",
+		Long: `Print the serial console output of a guest.
+
+A guest must not be able to command your terminal, so the command removes escape
+sequences and control characters. --raw keeps them. So does --offset if the
+output is not a terminal, because programs count its bytes.`,
+		Example: `  fermata cluster console demo a
+  fermata cluster console demo a --follow`,
+		Args:              verb.Names("CLUSTER", "GUEST"),
+		ValidArgsFunction: o.completeGuests,
+		RunE: func(c *cobra.Command, args []string) error {
+			ctx, out := c.Context(), o.Env.Stdout
+			if !c.Flags().Changed("raw") {
+				raw = c.Flags().Changed("offset") && !isTerminal(out)
+			}
+			if !raw {
+				out = &filtered{to: out}
+			}
+			o.Env.OnInterrupt("the guests keep running")
+			return o.call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
+				req := &api.ConsoleRequest{Cluster: args[0], Guest: args[1], Offset: offset, Follow: follow}
+				stream, err := conn.Console(ctx, req)
+				if err != nil {
+					return err
+				}
+				return copyConsole(out, o.Env.Stderr, offset, stream)
+			})
+		},
+	}
+	c.Flags().BoolVarP(&follow, "follow", "F", false, "keep printing new output")
+	c.Flags().BoolVar(&raw, "raw", false, "keep colours and all other escape sequences")
+	c.Flags().Uint64Var(&offset, "offset", 0, "number of `bytes` to skip at the beginning")
+	return c
+}
+
+// copyConsole writes the console output to w. If the node no longer has some of the output,
+// copyConsole says so on notes. next is the offset of the first byte that was requested.
+func copyConsole(w, notes io.Writer, next uint64, stream grpc.ServerStreamingClient[api.ConsoleChunk]) error {
+	for {
+		chunk, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if at := chunk.GetOffset(); at > next { // agents of earlier versions send no offset
+			_, _ = fmt.Fprintf(notes, "%d bytes of older output are no longer available; "+
+				"console_mib in the node's agent.yaml sets how much is kept\n", at-next)
+			next = at
+		}
+		next += uint64(len(chunk.GetData()))
+		if _, err := w.Write(chunk.GetData()); err != nil {
+			return err
+		}
+	}
+}
+
+// filtered writes what a text.Filter lets through.
+type filtered struct {
+	to     io.Writer
+	filter text.Filter
+}
+
+// Write implements io.Writer.
+func (f *filtered) Write(p []byte) (int, error) {
+	_, err := f.to.Write(f.filter.Append(nil, p))
+	return len(p), err
+}
+
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
