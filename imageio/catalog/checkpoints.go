@@ -65,12 +65,12 @@ func (c *Catalog) ClustersAndImages() ([]string, error) {
 // A manifest that cannot be read becomes an entry with an error. It is not left out,
 // because a restart must skip it knowingly.
 func (c *Catalog) Checkpoints(ctx context.Context, cluster string) ([]Entry, error) {
-	epochs, damaged, err := c.listCluster(cluster)
+	l, err := c.list(cluster)
 	if err != nil {
 		return nil, err
 	}
 	var entries []Entry
-	for _, epoch := range epochs {
+	for _, epoch := range l.unread {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
@@ -79,7 +79,7 @@ func (c *Catalog) Checkpoints(ctx context.Context, cluster string) ([]Entry, err
 			continue
 		}
 		entry := Entry{Epoch: epoch, Manifest: rec.Manifest, Err: err}
-		if err == nil && damaged[epoch] {
+		if err == nil && l.damaged[epoch] {
 			if entry.Damage, err = c.KnownDamage(ctx, cluster, epoch); err != nil {
 				return nil, err
 			}
@@ -114,55 +114,36 @@ func (c *Catalog) Manifest(_ context.Context, cluster string, epoch uint64) (*ma
 // LastEpoch returns the highest epoch that has an outcome, or 0 if none has. Deleted and
 // aborted epochs count, because an epoch is never used again.
 func (c *Catalog) LastEpoch(_ context.Context, cluster string) (uint64, error) {
-	epochs, err := c.epochs(cluster)
-	if err != nil || len(epochs) == 0 {
+	l, err := c.list(cluster)
+	if err != nil {
 		return 0, err
 	}
-	return epochs[len(epochs)-1], nil
-}
-
-// epochs lists the epochs that have an outcome in ascending order, as file names sort.
-func (c *Catalog) epochs(cluster string) ([]uint64, error) {
-	epochs, _, err := c.listCluster(cluster)
-	return epochs, err
-}
-
-// listCluster lists the epochs that have an outcome, in ascending order, and those that
-// have a damage record.
-func (c *Catalog) listCluster(cluster string) (epochs []uint64, damaged map[uint64]bool, err error) {
-	if err := manifest.ValidCluster(cluster); err != nil {
-		return nil, nil, err
-	}
-	names, err := c.files.List(c.clusterDir(cluster))
-	if err != nil {
-		return nil, nil, fmt.Errorf("epochs of %s: %w", cluster, err)
-	}
-	damaged = map[uint64]bool{}
-	for _, name := range names {
-		if epoch, ok := parseOutcomeName(name); ok {
-			epochs = append(epochs, epoch)
-		}
-		if epoch, ok := parseDamageName(name); ok {
-			damaged[epoch] = true
-		}
-	}
-	return epochs, damaged, nil
+	return l.last, nil
 }
 
 // Rounds lists all rounds that have an outcome, cluster by cluster, oldest first. It includes those
 // of base images.
 func (c *Catalog) Rounds(_ context.Context) ([]manifest.Round, error) {
+	return c.rounds(func(l *listing) []uint64 { return l.epochs })
+}
+
+// Candidates is like Rounds, but leaves out the rounds that are known to have a tombstone.
+func (c *Catalog) Candidates(_ context.Context) ([]manifest.Round, error) {
+	return c.rounds(func(l *listing) []uint64 { return l.unread })
+}
+
+func (c *Catalog) rounds(epochs func(*listing) []uint64) ([]manifest.Round, error) {
 	clusters, err := c.ClustersAndImages()
 	if err != nil {
 		return nil, err
 	}
 	var all []manifest.Round
 	for _, cluster := range clusters {
-		epochs, err := c.epochs(cluster)
+		l, err := c.list(cluster)
 		if err != nil {
 			return nil, err
 		}
-		for _, epoch := range epochs {
+		for _, epoch := range epochs(l) {
 			all = append(all, manifest.Round{Cluster: cluster, Epoch: epoch})
 		}
 	}

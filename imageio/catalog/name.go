@@ -20,6 +20,9 @@ const (
 	outcomeSuffix  = ".outcome"
 	damageSuffix   = ".damage"
 	claimSuffix    = ".claim"
+	summarySuffix  = ".tombstones"
+	rollbackSuffix = ".rollback"
+	replacedSuffix = ".replaced"
 	buryTempPrefix = ".bury."
 	epochDigits    = 20 // of the largest uint64, so that names sort by epoch
 )
@@ -65,6 +68,27 @@ func parseDamageName(name string) (epoch uint64, ok bool) {
 		return 0, false
 	}
 	return parseEpoch(s)
+}
+
+// parseReplacedName parses the name of the mark beside an outcome that a copy may have replaced.
+func parseReplacedName(name string) (epoch uint64, ok bool) {
+	s, ok := strings.CutSuffix(name, replacedSuffix)
+	if !ok {
+		return 0, false
+	}
+	return parseEpoch(s)
+}
+
+func formatRange(low, high uint64) string {
+	return fmt.Sprintf("%0*d-%0*d", epochDigits, low, epochDigits, high)
+}
+
+// parseRange is the inverse of formatRange.
+func parseRange(s string) (low, high uint64, ok bool) {
+	first, second, _ := strings.Cut(s, "-")
+	low, okLow := parseEpoch(first)
+	high, okHigh := parseEpoch(second)
+	return low, high, okLow && okHigh && low <= high
 }
 
 // tempRecord is a temporary name in a cluster's directory.

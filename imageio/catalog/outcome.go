@@ -37,6 +37,8 @@ func (o Outcome) String() string {
 	}
 }
 
+func (o Outcome) isTombstone() bool { return o == OutcomeAborted || o == OutcomeDeleted }
+
 // Record is the decoded outcome record of an epoch.
 type Record struct {
 	Outcome  Outcome
@@ -129,6 +131,9 @@ func (c *Catalog) Abort(ctx context.Context, cluster string, epoch uint64, reaso
 	same := func(rec Record) bool { return rec.Outcome == OutcomeAborted }
 	if err := c.decide(ctx, e, data, same, func() error { return nil }); err != nil {
 		return fmt.Errorf("abort %s: %w", e, err)
+	}
+	if epoch%summariseFrom == 0 { // no sweep follows rounds that keep failing
+		_ = c.summarise(cluster) // it only saves work
 	}
 	return nil
 }

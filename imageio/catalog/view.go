@@ -17,14 +17,16 @@ import (
 // View is the result of one look at all claims and outcomes. It keeps the names of packs in
 // memory, not their contents.
 type View struct {
-	outcomes map[manifest.Round]Outcome
-	live     map[pack.ID]struct{}    // packs that a manifest names
-	claimed  map[pack.ID]struct{}    // packs that a round without an outcome has claimed
-	claimers map[manifest.Round]bool // rounds that have claimed them
-	copied   map[manifest.Round]bool // claimers that are copies or imports
-	fresh    map[pack.ID]struct{}    // packs that a manifest names which no earlier look has read
-	moved    map[pack.ID]pack.ID     // from a compacted pack to the one that replaces it
-	stale    []string                // paths of small files that nobody needs; see RemoveStale
+	outcomes map[manifest.Round]Outcome // that were read
+	spent    map[string][]uint64        // by cluster: epochs with a tombstone that was not read, ascending
+	loose    map[string]int             // by cluster: how many tombstones were read
+	live     map[pack.ID]struct{}       // packs that a manifest names
+	claimed  map[pack.ID]struct{}       // packs that a round without an outcome has claimed
+	claimers map[manifest.Round]bool    // rounds that have claimed them
+	copied   map[manifest.Round]bool    // claimers that are copies or imports
+	fresh    map[pack.ID]struct{}       // packs that a manifest names which no earlier look has read
+	moved    map[pack.ID]pack.ID        // from a compacted pack to the one that replaces it
+	stale    []string                   // paths of small files that nobody needs; see RemoveStale
 }
 
 // Needs reports whether a checkpoint or a round in flight needs a pack.
@@ -45,8 +47,16 @@ func (v *View) Fresh(id pack.ID) bool {
 	return fresh
 }
 
-// Outcome returns how a round ended.
-func (v *View) Outcome(round manifest.Round) Outcome { return v.outcomes[round] }
+// Outcome returns how a round ended. An aborted round whose tombstone was not read counts as deleted.
+func (v *View) Outcome(round manifest.Round) Outcome {
+	if outcome := v.outcomes[round]; outcome != OutcomeNone {
+		return outcome
+	}
+	if _, spent := slices.BinarySearch(v.spent[round.Cluster], round.Epoch); spent {
+		return OutcomeDeleted
+	}
+	return OutcomeNone
+}
 
 // Claimers lists the rounds in flight that have claimed packs, sorted by cluster and epoch.
 func (v *View) Claimers() []manifest.Round {
@@ -74,10 +84,12 @@ func (c *Catalog) Look(ctx context.Context, earlier *View, without map[manifest.
 	v := &View{
 		outcomes: map[manifest.Round]Outcome{}, live: map[pack.ID]struct{}{}, claimed: map[pack.ID]struct{}{},
 		claimers: map[manifest.Round]bool{}, copied: map[manifest.Round]bool{}, fresh: map[pack.ID]struct{}{}, moved: map[pack.ID]pack.ID{},
+		spent: map[string][]uint64{}, loose: map[string]int{},
 	}
 	if earlier != nil {
 		maps.Copy(v.outcomes, earlier.outcomes)
 		maps.Copy(v.live, earlier.live)
+		maps.Copy(v.loose, earlier.loose)
 	}
 	clusters, err := c.ClustersAndImages()
 	if err != nil {
@@ -89,7 +101,7 @@ func (c *Catalog) Look(ctx context.Context, earlier *View, without map[manifest.
 		}
 	}
 	for _, claim := range claims {
-		if v.outcomes[claim.round] != OutcomeNone {
+		if v.Outcome(claim.round) != OutcomeNone {
 			v.stale = append(v.stale, claim.path)
 			continue
 		}
@@ -139,41 +151,61 @@ func (c *Catalog) lookAtMoves(ctx context.Context, v *View) error {
 }
 
 func (c *Catalog) lookAtCluster(ctx context.Context, cluster string, v *View, without map[manifest.Round]bool) error {
-	names, err := c.files.List(c.clusterDir(cluster))
+	l, err := c.list(cluster)
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
+	v.spent[cluster] = l.spent
+	var committed []uint64
+	for _, epoch := range l.unread {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		epoch, ok := parseOutcomeName(name)
 		e := manifest.Round{Cluster: cluster, Epoch: epoch}
-		if !ok || v.outcomes[e] != OutcomeNone {
-			continue
-		}
-		rec, err := c.ReadOutcome(e)
-		if err != nil {
+		if err := c.lookAtOutcome(e, v, without[e]); err != nil {
 			return err
 		}
-		v.outcomes[e] = rec.Outcome
-		if rec.Outcome == OutcomeCommitted && !without[e] {
-			if err := v.addLive(rec.Manifest); err != nil {
-				return err
-			}
+		if v.outcomes[e] == OutcomeCommitted {
+			committed = append(committed, epoch)
 		}
 	}
-	for _, name := range names {
-		t, ok := parseTempName(name)
-		outcome := v.outcomes[manifest.Round{Cluster: cluster, Epoch: t.epoch}]
-		if ok && (outcome == OutcomeDeleted || outcome != OutcomeNone && !t.buries) {
-			v.stale = append(v.stale, filepath.Join(c.clusterDir(cluster), name))
+	outcomeOf := func(epoch uint64) Outcome { return v.Outcome(manifest.Round{Cluster: cluster, Epoch: epoch}) }
+	stale := func(name string) { v.stale = append(v.stale, filepath.Join(c.clusterDir(cluster), name)) }
+	for _, name := range l.names {
+		if t, ok := parseTempName(name); ok {
+			if outcome := outcomeOf(t.epoch); outcome == OutcomeDeleted || outcome != OutcomeNone && !t.buries {
+				stale(name)
+			}
 		}
-		if epoch, ok := parseDamageName(name); ok && v.outcomes[manifest.Round{Cluster: cluster, Epoch: epoch}] == OutcomeDeleted {
-			v.stale = append(v.stale, filepath.Join(c.clusterDir(cluster), name))
+		if epoch, ok := parseDamageName(name); ok && outcomeOf(epoch) == OutcomeDeleted {
+			stale(name)
+		}
+	}
+	for _, r := range l.rollbacks {
+		if !slices.ContainsFunc(committed, r.Left) {
+			stale(r.name())
 		}
 	}
 	return nil
+}
+
+// lookAtOutcome adds an outcome to the view, unless an earlier look has read it.
+func (c *Catalog) lookAtOutcome(e manifest.Round, v *View, without bool) error {
+	if v.outcomes[e] != OutcomeNone {
+		return nil
+	}
+	rec, err := c.ReadOutcome(e)
+	if err != nil {
+		return err
+	}
+	v.outcomes[e] = rec.Outcome
+	if rec.Outcome.isTombstone() {
+		v.loose[e.Cluster]++
+	}
+	if rec.Outcome != OutcomeCommitted || without {
+		return nil
+	}
+	return v.addLive(rec.Manifest)
 }
 
 func (v *View) addLive(m *manifest.Manifest) error {
@@ -189,8 +221,18 @@ func (v *View) addLive(m *manifest.Manifest) error {
 }
 
 // RemoveStale removes the claims, damage records and temporary files that nobody needs
-// according to a view. The next sweep tries again to remove those that remain.
+// according to a view. The next sweep tries again to remove those that remain. If the view had to read
+// many tombstones, it also saves later looks that work.
 func (c *Catalog) RemoveStale(v *View) error {
+	loose := 0
+	for _, n := range v.loose {
+		loose += n
+	}
+	if loose >= summariseFrom {
+		for _, cluster := range slices.Sorted(maps.Keys(v.loose)) {
+			_ = c.summarise(cluster) // it only saves work, and a full file system must not fail a sweep
+		}
+	}
 	touched := map[string]bool{} // directories to sync
 	for _, path := range v.stale {
 		if c.files.FS.Remove(path) == nil {
@@ -206,7 +248,7 @@ func (c *Catalog) RemoveStale(v *View) error {
 
 // EachManifest calls visit with the manifest of each checkpoint and base image that is not in without.
 func (c *Catalog) EachManifest(ctx context.Context, without map[manifest.Round]bool, visit func(*manifest.Manifest) error) error {
-	rounds, err := c.Rounds(ctx)
+	rounds, err := c.Candidates(ctx)
 	if err != nil {
 		return err
 	}

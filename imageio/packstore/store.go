@@ -107,7 +107,7 @@ func (s *Store) Size(id pack.ID) (int64, error) {
 	return info.Size, err
 }
 
-// Require checks that new rounds can rely on packs.
+// Require checks that new rounds can rely on packs. It takes back those that are condemned, but still whole.
 //
 // On error: ErrPackMissing.
 func (s *Store) Require(ctx context.Context, names []string) error {
@@ -120,6 +120,9 @@ func (s *Store) Require(ctx context.Context, names []string) error {
 			return err
 		}
 		_, err := s.Size(id)
+		if errors.Is(err, fs.ErrNotExist) {
+			err = s.takeBack(id)
+		}
 		if errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s: %w", pack.Name(id), ErrPackMissing)
 		}

@@ -103,6 +103,35 @@ func (w *Withdrawal) Sync() error {
 	return errors.Join(errs...)
 }
 
+// takeBack gives a pack that another process has condemned its final name. To that process, this is the same as
+// if another sweep had taken the pack over.
+//
+// On error: fs.ErrNotExist if the pack has been removed or has moved.
+func (s *Store) takeBack(id pack.ID) error {
+	for range renames {
+		names, err := s.files.List(s.shard(id))
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(names, func(name string) bool {
+			f, ok := parseName(name)
+			return ok && f.ID == id && f.State == Condemned
+		})
+		if i < 0 {
+			break
+		}
+		err = s.files.FS.Rename(filepath.Join(s.shard(id), names[i]), s.path(id))
+		if err == nil {
+			return s.files.FS.SyncDir(s.shard(id))
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	_, err := s.Size(id) // it may have been given back meanwhile
+	return err
+}
+
 // SizeOf returns the length of a file of the store.
 func (s *Store) SizeOf(f File) (int64, error) {
 	info, err := s.files.FS.Stat(s.pathOf(f))

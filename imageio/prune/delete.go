@@ -22,6 +22,18 @@ import (
 // On error: catalog.ErrNotFound if there never was a checkpoint. After any other error the
 // checkpoint may be deleted already, although its space is not free yet.
 func Delete(ctx context.Context, r *repository.Repository, cluster string, epoch uint64) (freedBytes uint64, err error) {
+	if freedBytes, err = Bury(ctx, r, cluster, epoch); err != nil {
+		return freedBytes, err
+	}
+	report, err := Sweep(ctx, r)
+	if err != nil {
+		err = fmt.Errorf("delete %s: %w", manifest.Round{Cluster: cluster, Epoch: epoch}, err)
+	}
+	return freedBytes + report.FreedBytes, err
+}
+
+// Bury is like Delete, but leaves the packs to a later sweep. It frees space only if a tombstone has no room.
+func Bury(ctx context.Context, r *repository.Repository, cluster string, epoch uint64) (freedBytes uint64, err error) {
 	if err := manifest.ValidCluster(cluster); err != nil {
 		return 0, fmt.Errorf("delete: %w", err)
 	}
@@ -40,11 +52,6 @@ func Delete(ctx context.Context, r *repository.Repository, cluster string, epoch
 	default:
 		err = catalog.ErrNotFound
 	}
-	if err != nil {
-		return freedBytes, fmt.Errorf("delete %s: %w", e, err)
-	}
-	report, err := Sweep(ctx, r)
-	freed(report)
 	if err != nil {
 		return freedBytes, fmt.Errorf("delete %s: %w", e, err)
 	}

@@ -186,7 +186,11 @@ func (p *Plan) choose(ctx context.Context) (without map[manifest.Round]bool, err
 		if err != nil {
 			return nil, err
 		}
-		decisions := p.opt.Retention.decide(cluster, entries)
+		rollbacks, err := p.r.Rollbacks(cluster)
+		if err != nil {
+			return nil, err
+		}
+		decisions := p.opt.Retention.decideAfter(rollbacks, cluster, entries)
 		p.opt.Spare(decisions)
 		for _, d := range decisions {
 			p.Checkpoints = append(p.Checkpoints, d)
@@ -254,7 +258,32 @@ func (p *Plan) Execute(ctx context.Context) (Report, error) {
 	return report, nil
 }
 
+// Expire deletes the checkpoints that a plan with these options would delete, and leaves their packs to a later
+// sweep. It looks only at the clusters in opt, so its cost does not depend on the rest of the repository.
+func Expire(ctx context.Context, r *repository.Repository, opt Options) (report Report, err error) {
+	if err := opt.Validate(); err != nil {
+		return report, err
+	}
+	opt.applyDefaults()
+	p := &Plan{r: r, opt: opt}
+	if _, err = p.choose(ctx); err == nil {
+		err = p.bury(ctx, &report)
+	}
+	return report, err
+}
+
 func (p *Plan) delete(ctx context.Context, report *Report) error {
+	if err := p.bury(ctx, report); err != nil {
+		return err
+	}
+	p.opt.Progress(stepSweep, 0, 0)
+	swept, err := Sweep(ctx, p.r)
+	report.addSweep(swept)
+	return err
+}
+
+// bury replaces the manifests that no rule keeps with tombstones.
+func (p *Plan) bury(ctx context.Context, report *Report) error {
 	var doomed []Decision
 	for _, d := range p.Checkpoints {
 		if !d.Keep {
@@ -276,10 +305,7 @@ func (p *Plan) delete(ctx context.Context, report *Report) error {
 		}
 		report.Deleted++
 	}
-	p.opt.Progress(stepSweep, 0, 0)
-	swept, err := Sweep(ctx, p.r)
-	report.addSweep(swept)
-	return err
+	return nil
 }
 
 func (r *Report) addSweep(s SweepReport) {

@@ -47,6 +47,22 @@ type Decision struct {
 	Why     string // reason for keeping it; empty if it is not kept
 }
 
+// decideAfter is like decide, for a cluster that has been rolled back. It also keeps what the rules would keep
+// without the checkpoints that a rollback has left behind, so that these do not displace the present run's own.
+func (p Retention) decideAfter(rollbacks []catalog.Rollback, cluster string, entries []catalog.Entry) []Decision {
+	all := p.decide(cluster, entries)
+	for _, r := range rollbacks {
+		run := slices.DeleteFunc(slices.Clone(entries), func(e catalog.Entry) bool { return r.Left(e.Epoch) })
+		for _, d := range p.decide(cluster, run) {
+			i := slices.IndexFunc(all, func(other Decision) bool { return other.Epoch == d.Epoch })
+			if d.Keep && !all[i].Keep {
+				all[i].Keep, all[i].Why = true, fmt.Sprintf("%s, after the rollback to %d", d.Why, r.Checkpoint)
+			}
+		}
+	}
+	return all
+}
+
 // decide applies the rules to the checkpoints of a cluster, which are given and returned
 // oldest first. It always keeps the newest intact checkpoint, and every one that cannot be
 // read, because its contents are unknown.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 
 	"fermata/imageio/catalog"
 	"fermata/imageio/damage"
@@ -46,11 +47,22 @@ type Round struct {
 // Sweep removes no pack at all, because that record may need any of them. Delete or abort
 // the epoch, or restore the record from a backup.
 func Sweep(ctx context.Context, r *repository.Repository) (SweepReport, error) {
+	return SweepBeside(ctx, r, nil)
+}
+
+// Rounds returns a function that waits until the rounds have ended that are in flight now, or nil if there are
+// none.
+type Rounds func() (await func(context.Context) error)
+
+// SweepBeside is like Sweep, for a caller that knows the rounds in flight. It makes none of them fail: before it
+// removes the packs that it has condemned, it waits for the rounds that may have begun to rely on them. Those take
+// back the packs that they need. rounds may be nil.
+func SweepBeside(ctx context.Context, r *repository.Repository, rounds Rounds) (SweepReport, error) {
 	withdrawal, err := r.Packs.Withdraw()
 	if err != nil {
 		return SweepReport{}, fmt.Errorf("sweep: %w", err)
 	}
-	s := &sweep{r: r, withdrawal: withdrawal, inFlight: map[manifest.Round]bool{}}
+	s := &sweep{r: r, rounds: rounds, withdrawal: withdrawal, inFlight: map[manifest.Round]bool{}}
 	if err := s.run(ctx); err != nil {
 		return s.report, fmt.Errorf("sweep: %w", err)
 	}
@@ -60,6 +72,7 @@ func Sweep(ctx context.Context, r *repository.Repository) (SweepReport, error) {
 // sweep is one run of Sweep. R3 depends on the order of its steps; see FORMAT.md.
 type sweep struct {
 	r          *repository.Repository
+	rounds     Rounds // or nil
 	view       *catalog.View
 	withdrawal *packstore.Withdrawal
 	condemned  []condemnedPack
@@ -90,6 +103,9 @@ func (s *sweep) run(ctx context.Context) error {
 		return errors.Join(err, s.giveBack())
 	}
 	s.view = second
+	if err := s.outwait(ctx); err != nil {
+		return errors.Join(err, s.giveBack())
+	}
 	if err := s.execute(); err != nil {
 		return err
 	}
@@ -140,6 +156,37 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 		}
 	}
 	return s.withdrawal.Sync()
+}
+
+// outwait waits for the rounds in flight, and then looks again. It first gives back the packs that are needed
+// already, because rounds that begin meanwhile do not see condemned packs.
+func (s *sweep) outwait(ctx context.Context) error {
+	if s.rounds == nil || len(s.condemned) == 0 {
+		return nil
+	}
+	await := s.rounds()
+	if await == nil {
+		return nil
+	}
+	var errs []error
+	s.condemned = slices.DeleteFunc(s.condemned, func(c condemnedPack) bool {
+		needed := s.view.Needs(c.id)
+		if needed {
+			errs = append(errs, s.rescue(c))
+		}
+		return needed
+	})
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	if err := await(ctx); err != nil {
+		return err
+	}
+	third, err := s.r.Look(ctx, s.view, nil)
+	if err == nil {
+		s.view = third
+	}
+	return err
 }
 
 // isGarbage reports whether the first look shows that nothing needs a pack.

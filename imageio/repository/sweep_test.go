@@ -78,24 +78,16 @@ func TestSweep_ClaimBeforeCondemning(t *testing.T) {
 	wantOnlyLiveFiles(t, writer, fsys)
 }
 
-// TestSweep_ClaimAfterCondemning: a round claims an old pack after a sweep has condemned it. The
-// round must fail, because the pack is about to be removed, and the next round must succeed.
-func TestSweep_ClaimAfterCondemning(t *testing.T) {
+// TestSweep_ClaimAfterRemoving: a round claims an old pack after a sweep has removed it. The
+// round must fail, and the next round must succeed.
+func TestSweep_ClaimAfterRemoving(t *testing.T) {
 	ctx := t.Context()
-	fsys, writer, sweeper, before := twoProcesses(t)
-	var finished bool
-	var finishErr error
-	*before = func(op, name string) {
-		if op == "remove" && strings.Contains(name, condemnedInfix) && !finished {
-			finished = true
-			_, finishErr = write(ctx, writer, 2, guestImages(1))
-		}
-	}
+	fsys, writer, sweeper, _ := twoProcesses(t)
 	if _, err := prune.Delete(ctx, sweeper, "web", 1); err != nil {
 		t.Fatal(err)
 	}
-	if !finished || !errors.Is(finishErr, ErrPackMissing) {
-		t.Fatalf("the round ran: %v; its error: %v, want %v", finished, finishErr, ErrPackMissing)
+	if _, err := write(ctx, writer, 2, guestImages(1)); !errors.Is(err, ErrPackMissing) {
+		t.Fatalf("the round's error: %v, want %v", err, ErrPackMissing)
 	}
 	if err := writer.Abort(ctx, "web", 2, "swept"); err != nil {
 		t.Fatal(err)

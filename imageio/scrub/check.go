@@ -108,7 +108,7 @@ func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*ch
 	if err := opt.validate(); err != nil {
 		return c, err
 	}
-	all, err := r.Rounds(ctx)
+	all, err := r.Candidates(ctx)
 	if err != nil {
 		return c, err
 	}

@@ -214,7 +214,8 @@ A checkpoint is kept if at least one --keep rule keeps it. Without any rule, no
 checkpoint is deleted. The newest intact checkpoint of each cluster is always
 kept, and so are checkpoints that cannot be read. Only intact checkpoints count
 towards a rule; a damaged one that matches the rule is kept, too. Hours,
-days and weeks are in UTC, and only those with a checkpoint count.
+days and weeks are in UTC, and only those with a checkpoint count. After a
+rollback, the checkpoints that it left behind do not displace older ones.
 
 You can run prune on any node while checkpoints and restarts are in progress,
 and you can kill it at any time. A checkpoint taken at the same moment may fail,
