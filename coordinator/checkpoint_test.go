@@ -415,15 +415,14 @@ func TestDelete_RefusedDuringARound(t *testing.T) {
 	l := newRig(t, "n1")
 	c := l.ready(0)
 	c.running("web", "a")
-	c.running("db", "a")
 	old := c.mustCheckpoint("web")
 	release := make(chan struct{})
 	ended := l.park("n1", coordinatortest.Cut, release, func() error {
-		_, err := c.checkpoint("db")
+		_, err := c.checkpoint("web")
 		return err
 	})
 	_, err := c.DeleteCheckpoint(t.Context(), &api.DeleteCheckpointRequest{Id: old.GetId()})
-	wantFault(t, err, fault.Busy, "checkpoint of cluster db is in progress")
+	wantFault(t, err, fault.Busy, "checkpoint of cluster web is in progress")
 	close(release)
 	if err := <-ended; err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@
 // Invariants:
 //
 //  1. A cluster has at most one operation at a time.
-//  2. No checkpoint is deleted while anything reads or writes packs.
+//  2. No checkpoint of a cluster is deleted while one is taken, restored or verified.
 //  3. An operation is recorded in the store before it makes its first call, and is
 //     removed in the same transaction that records the resulting state.
 //
@@ -385,6 +385,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 		return nil, err
 	}
 	l.keeper.Begin()
+	l.keeper.Sweep(c.archive)
 	l.keeper.Verify(c.cfg.Verify, c.archive)
 	return l, nil
 }

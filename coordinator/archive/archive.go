@@ -34,6 +34,8 @@ type Archive struct {
 	dir          string                 // immutable
 	installation Installation           // immutable
 	log          hclog.Logger
+
+	garbage chan struct{} // buffered 1; see Garbage
 }
 
 // Open opens an existing repository. It never creates one: a missing repository usually
@@ -44,7 +46,7 @@ func Open(ctx context.Context, cfg repository.Config, installation Installation,
 	if err != nil {
 		return nil, err
 	}
-	a := &Archive{repo: repo, dir: cfg.Dir, installation: installation, log: log}
+	a := &Archive{repo: repo, dir: cfg.Dir, installation: installation, log: log, garbage: make(chan struct{}, 1)}
 	ctx, cancel := a.glance(ctx)
 	defer cancel()
 	switch err := a.Own(ctx); {

@@ -21,16 +21,29 @@ type Needed func(ctx context.Context, cluster string, epoch uint64) bool
 // Delete deletes a checkpoint and frees the data that only it needed. It returns the number
 // of freed bytes.
 //
-// Preconditions: nothing reads or writes packs.
+// Preconditions: no round is in flight.
 func (a *Archive) Delete(ctx context.Context, cluster string, epoch uint64, driven Operations, needed Needed) (freed uint64, err error) {
+	return a.DeleteBeside(ctx, cluster, epoch, func() func(context.Context) error { return nil }, driven, needed)
+}
+
+// DeleteBeside is like Delete, beside the rounds of other clusters. If any are in flight, it does not wait for
+// them, and leaves the data to the next Sweep.
+func (a *Archive) DeleteBeside(ctx context.Context, cluster string, epoch uint64, rounds prune.Rounds,
+	driven Operations, needed Needed,
+) (freed uint64, err error) {
 	if err := a.CheckOwner(ctx); err != nil {
 		return 0, err
 	}
-	freed, err = prune.Delete(ctx, a.storage(ctx), cluster, epoch)
+	freed, err = prune.Bury(ctx, a.storage(ctx), cluster, epoch)
 	if err != nil {
 		return 0, err
 	}
-	more, err := a.sweepAbandoned(ctx, driven, needed)
+	if rounds() != nil {
+		a.noteGarbage()
+		a.log.Info("checkpoint deleted; its space is freed after the rounds in flight", "cluster", cluster, "epoch", epoch)
+		return freed, nil
+	}
+	more, err := a.sweepAbandoned(ctx, rounds, driven, needed)
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint %s was deleted, but not all of its space could be freed: %w", record.ID(cluster, epoch), err)
 	}
@@ -50,8 +63,8 @@ func (a *Archive) keepReserve(ctx context.Context) {
 // the store that recorded them was lost. A round is recorded in the store before its first
 // pack is written. Asking the store after the repository therefore cannot miss a round that
 // is still being driven.
-func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations, needed Needed) (freed uint64, err error) {
-	report, err := prune.Sweep(ctx, a.storage(ctx))
+func (a *Archive) sweepAbandoned(ctx context.Context, rounds prune.Rounds, driven Operations, needed Needed) (freed uint64, err error) {
+	report, err := prune.SweepBeside(ctx, a.storage(ctx), rounds)
 	if err != nil {
 		return 0, err
 	}
@@ -65,7 +78,8 @@ func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations, needed 
 		if r.Copied {
 			continue
 		}
-		if slices.ContainsFunc(ops, func(op store.Operation) bool { return op.Cluster == r.Cluster && op.Epoch == r.Epoch }) {
+		// A restart that tries again does so in a later epoch than its record names.
+		if slices.ContainsFunc(ops, func(op store.Operation) bool { return op.Cluster == r.Cluster && op.Epoch <= r.Epoch }) {
 			continue
 		}
 		if needed(ctx, r.Cluster, r.Epoch) {
@@ -81,6 +95,6 @@ func (a *Archive) sweepAbandoned(ctx context.Context, driven Operations, needed 
 	if abandoned == 0 {
 		return freed, nil
 	}
-	report, err = prune.Sweep(ctx, a.storage(ctx))
+	report, err = prune.SweepBeside(ctx, a.storage(ctx), rounds)
 	return freed + report.FreedBytes, err
 }

@@ -19,6 +19,9 @@ func (a *Archive) Hold(ctx context.Context, cluster string, checkpoint, epoch ui
 	if err != nil {
 		return fmt.Errorf("checkpoint %s: %w", record.ID(cluster, checkpoint), err)
 	}
+	if err := a.storage(ctx).NoteRestart(m.Round(), epoch); err != nil {
+		a.log.Warn("fermata repo prune may delete the checkpoint of this rollback", "cluster", cluster, "error", err)
+	}
 	return a.storage(ctx).Hold(ctx, m, epoch)
 }
 

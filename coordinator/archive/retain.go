@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,17 +10,17 @@ import (
 	"fermata/imageio/prune"
 )
 
-// Retain deletes the checkpoints of a cluster that no rule keeps, and frees the data that only
-// they needed. It never deletes the newest intact checkpoint, nor those that spare keeps.
+// Retain deletes the checkpoints of a cluster that no rule keeps, and leaves their data to Sweep.
+// It never deletes the newest intact checkpoint, nor those that spare keeps.
 //
-// Preconditions: nothing reads or writes packs.
+// Preconditions: nothing takes or reads checkpoints of the cluster.
 func (a *Archive) Retain(ctx context.Context, c store.Cluster, keep prune.Retention) error {
 	return a.prune(ctx, c.Name, keep, func(all []prune.Decision) { spare(c, all) })
 }
 
-// Discard deletes all checkpoints of a cluster, and frees their data.
+// Discard deletes all checkpoints of a cluster, and leaves their data to Sweep.
 //
-// Preconditions: nothing reads or writes packs.
+// Preconditions: nothing takes or reads checkpoints of the cluster.
 func (a *Archive) Discard(ctx context.Context, cluster string) error {
 	return a.prune(ctx, cluster, prune.Retention{}, func(all []prune.Decision) {
 		for i := range all {
@@ -33,37 +34,36 @@ func (a *Archive) prune(ctx context.Context, cluster string, keep prune.Retentio
 	if err := a.CheckOwner(ctx); err != nil {
 		return err
 	}
-	plan, err := prune.NewPlan(ctx, a.storage(ctx), prune.Options{Retention: keep, Clusters: []string{cluster}, Spare: revise})
+	opt := prune.Options{Retention: keep, Clusters: []string{cluster}, Spare: revise}
+	report, err := prune.Expire(ctx, a.storage(ctx), opt)
+	if report.Deleted > 0 {
+		a.noteGarbage()
+		a.log.Info("old checkpoints deleted", "cluster", cluster, "checkpoints", report.Deleted)
+	}
 	if err != nil {
 		return fmt.Errorf("delete old checkpoints of cluster %s: %w", cluster, err)
 	}
-	if !slices.ContainsFunc(plan.Checkpoints, func(d prune.Decision) bool { return !d.Keep }) {
-		return nil
-	}
-	report, err := plan.Execute(ctx)
-	if err != nil {
-		return fmt.Errorf("delete old checkpoints of cluster %s: %w", cluster, err)
-	}
-	a.keepReserve(ctx)
-	a.log.Info("old checkpoints deleted", "cluster", cluster, "checkpoints", report.Deleted, "freed-bytes", report.FreedBytes)
 	return nil
 }
 
 // spare keeps checkpoints that may hold work which the running guests do not have: all that an
 // earlier cluster of this name has left, and the newest intact one from before the latest start
-// or restart. The guests may have been started afresh by mistake.
+// or restart. The guests may have been started afresh by mistake. It also keeps the newest intact
+// one of those that lead to the present run, which a recovery may need after a rollback.
 func spare(c store.Cluster, all []prune.Decision) {
-	found := false // the newest intact one from before the latest start or restart
-	for i := range slices.Backward(all) {
-		d := &all[i]
-		former := !found && d.Epoch < c.Since && !d.Damaged && !d.Created.IsZero()
-		found = found || former
-		switch {
-		case d.Keep:
-		case former:
-			d.Keep, d.Why = true, "newest before the latest start or restart"
-		case d.Created.Before(c.Created):
-			d.Keep, d.Why = true, "of an earlier cluster"
+	keepNewest := func(why string, is func(epoch uint64) bool) {
+		for i, d := range slices.Backward(all) {
+			if d.Epoch < c.Since && !d.Damaged && !d.Created.IsZero() && is(d.Epoch) {
+				all[i].Keep, all[i].Why = true, cmp.Or(d.Why, why)
+				return
+			}
+		}
+	}
+	keepNewest("newest before the latest start or restart", func(uint64) bool { return true })
+	keepNewest("the cluster was restarted from it", c.Continues)
+	for i, d := range all {
+		if !d.Keep && c.Inherited(d.Epoch, d.Created) {
+			all[i].Keep, all[i].Why = true, "of an earlier cluster"
 		}
 	}
 }

@@ -42,3 +42,24 @@ func TestSpare(t *testing.T) {
 		}
 	}
 }
+
+func TestSpare_UsesEpochsAndNotClocks(t *testing.T) {
+	var c store.Cluster
+	c.Created = time.Now().Add(time.Hour) // by a clock that was ahead
+	c.Replace(store.Successor{Epoch: 2}, c.Created)
+	c.Replace(store.Successor{Epoch: 7, Checkpoint: 4}, time.Now())
+	var all []prune.Decision
+	for _, epoch := range []uint64{1, 3, 4, 5, 6, 8} {
+		all = append(all, prune.Decision{Epoch: epoch, Created: time.Now()})
+	}
+	spare(c, all)
+	var kept []uint64
+	for _, d := range all {
+		if d.Keep {
+			kept = append(kept, d.Epoch)
+		}
+	}
+	if got, want := fmt.Sprint(kept), "[1 4 6]"; got != want {
+		t.Errorf("kept %s, want %s: an earlier cluster's, that of the rollback, and the newest before it", got, want)
+	}
+}

@@ -89,7 +89,7 @@ func (j *Jobs) present(ctx context.Context, c store.Cluster) (bool, error) {
 func (j *Jobs) discard(ctx context.Context, c store.Cluster) (err error) {
 	ctx, giveWay := context.WithCancelCause(ctx)
 	defer giveWay(nil)
-	work := term.Work{Text: "deletion of the cluster of a job", GiveWay: giveWay}
+	work := term.Work{Text: "deletion of the cluster of a job", Cluster: c.Name, GiveWay: giveWay}
 	endDeletion, err := j.Term.BeginDeletion(ctx, work)
 	if err != nil {
 		return err

@@ -54,9 +54,6 @@ type Config struct {
 const (
 	// turnRetry is the pause before work that has to wait for its turn is tried again.
 	turnRetry = 10 * time.Second
-	// betweenDeletions is the shortest pause between deletions of old checkpoints of a cluster.
-	// Each of them lists the whole repository.
-	betweenDeletions = time.Minute
 	// idle is the pause between looks at a cluster for which nothing is due. A change wakes its
 	// goroutine earlier.
 	idle = time.Hour

@@ -50,7 +50,9 @@ func (k *Keeper) Verify(v Verification, a *archive.Archive) {
 			begins, next := time.Unix(0, period*int64(v.Every)), time.Unix(0, (period+1)*int64(v.Every))
 			done, err := k.History.Entries(k.ctx, func(e *api.HistoryEntry) bool {
 				op := e.GetOperation()
-				return op.GetKind() == history.Scrub && op.GetBegunUnixNs() >= begins.UnixNano() && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
+				// One in a later period was dated by a clock that has been set back since.
+				inPeriod := op.GetBegunUnixNs() >= begins.UnixNano() && op.GetBegunUnixNs() < next.UnixNano()
+				return op.GetKind() == history.Scrub && inPeriod && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
 			})
 			if err != nil {
 				next = k.Clock.Now().Add(turnRetry)

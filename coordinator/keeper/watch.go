@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -21,6 +22,8 @@ type watch struct {
 
 	incarnation uint64    // epoch in which the cluster's incarnation began, when it was last seen running
 	since       time.Time // when that incarnation was first seen; zero: the cluster does not run, or has no schedule
+	looked      bool      // last is set
+	last        time.Time // when the newest checkpoint that was seen began
 	old         bool      // a checkpoint was taken, and old ones have not been deleted since
 	deleteAt    time.Time // when old ones may be deleted
 	refused     time.Time // since when their deletion has waited for its turn; zero: it does not
@@ -39,25 +42,35 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
-	now := w.Clock.Now()
+	now := w.Clock.Now().Round(0) // the record has only wall-clock times, and comparisons must agree
+	if c.SetBack(now) {
+		w.Logger.Warn("correcting recorded times that are in the future; the clock was set back", "cluster", w.cluster)
+		return now, w.update(ctx, w.cluster, func(c *store.Cluster) error {
+			c.SetBack(w.Clock.Now())
+			return nil
+		})
+	}
+	w.follow(c, now)
 	s, err := spec.Stored(c.Name, c.Spec)
 	if err != nil {
 		w.Logger.Error("no automatic checkpoints of a cluster whose record is damaged", "cluster", w.cluster, "error", err)
 		return now.Add(idle), nil
 	}
 	plan := s.Policies.Checkpoint
-	every := schedule.IntervalOf(plan, c, now)
-	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
-		w.since = time.Time{}
-		return now.Add(idle), nil
-	}
-	if w.since.IsZero() || w.incarnation != c.Since {
-		w.since, w.incarnation = now, c.Since
-	}
 	if w.old && !now.Before(w.deleteAt) { // first, because the next checkpoint may always be due already
 		if err := w.deleteOld(ctx, c, plan, now); err != nil {
 			return next, err
 		}
+	}
+	every := schedule.IntervalOf(plan, c, now)
+	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+		if w.since = (time.Time{}); w.old {
+			return w.deleteAt, nil
+		}
+		return now.Add(idle), nil
+	}
+	if w.since.IsZero() || w.incarnation != c.Since {
+		w.since, w.incarnation = now, c.Since
 	}
 	holder := w.Term.Claimed(w.cluster)
 	state := schedule.State{Every: every, Phase: schedule.Phase(w.cluster), Since: w.since, Done: c.Checkpoints, Busy: holder != ""}
@@ -73,13 +86,24 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 	return next, nil
 }
 
+// follow notices a new checkpoint, whoever has asked for it, and a clock that was set back.
+func (w *watch) follow(c store.Cluster, now time.Time) {
+	w.old = w.old || w.looked && !w.last.Equal(c.Checkpoints.Last)
+	w.looked, w.last = true, c.Checkpoints.Last
+	if w.since.After(now) {
+		w.since = now
+	}
+	if w.deleteAt.After(now.Add(turnRetry)) {
+		w.deleteAt, w.refused = now, time.Time{}
+	}
+}
+
 // take takes a checkpoint.
 func (w *watch) take(ctx context.Context, state schedule.State) error {
 	err := w.Operations.TakeAutomatic(ctx, w.cluster)
 	now := w.Clock.Now()
 	switch {
 	case err == nil:
-		w.old = true
 		return nil
 	case ctx.Err() != nil:
 		return err // the next leader finds out how the checkpoint ended
@@ -98,7 +122,7 @@ func (w *watch) take(ctx context.Context, state schedule.State) error {
 // not come for a whole interval, it records the reason, unless there is one for something else.
 func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedule, now time.Time) error {
 	var err error
-	if !plan.Keep.IsZero() {
+	if !plan.Keep.IsZero() && !c.Job.Void { // those of a finished job are all deleted
 		err = w.Operations.Retain(ctx, w.cluster)
 	}
 	switch {
@@ -110,12 +134,12 @@ func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedu
 		if w.refused.IsZero() {
 			w.refused = now
 		}
-		if c.Checkpoints.Reason != "" || now.Sub(w.refused) < schedule.IntervalOf(plan, c, now) {
+		if c.Checkpoints.Reason != "" || now.Sub(w.refused) < cmp.Or(schedule.IntervalOf(plan, c, now), idle) {
 			return nil
 		}
 		return w.note(ctx, undeleted, text.OneLine(err))
 	}
-	w.old, w.deleteAt, w.refused = false, now.Add(betweenDeletions), time.Time{}
+	w.old, w.deleteAt, w.refused = false, time.Time{}, time.Time{}
 	if err != nil {
 		return w.note(ctx, undeleted, text.OneLine(err))
 	}

@@ -105,7 +105,9 @@ func (r *Runner) TakeAutomatic(ctx context.Context, cluster string) error {
 // On error: the class is busy if the deletion has to wait for its turn.
 func (r *Runner) Retain(ctx context.Context, cluster string) error {
 	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
-		end, err := r.Term.BeginDeletion(ctx, term.Work{Text: "automatic deletion of old checkpoints of cluster " + cluster, GiveWay: giveWay})
+		end, err := r.Term.BeginDeletion(ctx, term.Work{
+			Text: "automatic deletion of old checkpoints of cluster " + cluster, Cluster: cluster, GiveWay: giveWay,
+		})
 		if err != nil {
 			return err
 		}
@@ -139,7 +141,7 @@ func yielding(ctx context.Context, work func(ctx context.Context, giveWay contex
 // does not wait for an operation on the cluster. It first ends an automatic deletion, which
 // follows the old rules.
 func (r *Runner) SetSchedule(ctx context.Context, cluster string, schedule spec.Schedule) (*api.Cluster, error) {
-	end, err := r.Term.UsePacks(ctx, term.Work{Text: "change of the schedule of cluster " + cluster})
+	end, err := r.Term.UsePacks(ctx, term.Work{Text: "change of the schedule of cluster " + cluster, Cluster: cluster})
 	if err != nil {
 		return nil, err
 	}

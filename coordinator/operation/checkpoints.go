@@ -22,7 +22,7 @@ func (p Progress) verified(done, total int64) {
 // an error.
 func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Progress) (*api.Event, error) {
 	id := record.ID(cluster, epoch)
-	end, err := r.Term.UsePacks(ctx, term.Work{Text: "verification of checkpoint " + id})
+	end, err := r.Term.UsePacks(ctx, term.Work{Text: "verification of checkpoint " + id, Cluster: cluster})
 	if err != nil {
 		return nil, err
 	}
@@ -42,16 +42,17 @@ func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Pro
 	return &api.Event{Result: &api.Event_Verify{Verify: report}}, nil
 }
 
-// DeleteCheckpoint deletes a checkpoint and frees the data that only it needed.
+// DeleteCheckpoint deletes a checkpoint and frees the data that only it needed. While rounds are in
+// flight, the keeper frees the data later.
 func (r *Runner) DeleteCheckpoint(ctx context.Context, cluster string, epoch uint64) (*api.DeleteCheckpointReply, error) {
-	end, err := r.Term.BeginDeletion(ctx, term.Work{Text: "deletion of checkpoint " + record.ID(cluster, epoch)})
+	end, err := r.Term.BeginDeletion(ctx, term.Work{Text: "deletion of checkpoint " + record.ID(cluster, epoch), Cluster: cluster})
 	if err != nil {
 		return nil, err
 	}
 	defer end()
 	reply, id := &api.DeleteCheckpointReply{}, record.ID(cluster, epoch)
 	err = r.History.Run(ctx, &api.Operation{Kind: history.DeleteCheckpoint, Cluster: cluster}, func(ctx context.Context) (_ history.Result, err error) {
-		reply.FreedBytes, err = r.Archive.Delete(ctx, cluster, epoch, r.Store.Operations, r.holds().Needed)
+		reply.FreedBytes, err = r.Archive.DeleteBeside(ctx, cluster, epoch, r.Term.Rounds, r.Store.Operations, r.holds().Needed)
 		return history.Result{Text: "deleted " + id, Checkpoint: id}, asked(ctx, err)
 	})
 	return reply, err

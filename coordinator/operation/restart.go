@@ -91,7 +91,7 @@ func (r *Runner) Move(ctx context.Context, cluster string, oldest uint64, p Prog
 
 // rehearse does a dry run. It changes nothing, so it does not claim the cluster.
 func (r *restart) rehearse(ctx context.Context) (*api.Event, error) {
-	end, err := r.Term.UsePacks(ctx, term.Work{Text: "dry run for cluster " + r.cluster})
+	end, err := r.Term.UsePacks(ctx, term.Work{Text: "dry run for cluster " + r.cluster, Cluster: r.cluster})
 	if err != nil {
 		return nil, err
 	}
@@ -108,8 +108,8 @@ func (r *Runner) restarting(req *api.RestartRequest, p Progress) (*restart, erro
 		return nil, err
 	}
 	return &restart{req: req, from: from, raising: raising{
-		Runner: r, kind: store.Restart, cluster: req.GetCluster(), request: req, stepClock: req.GetStepClock(), readData: req.GetReadData(),
-		p: p, begun: time.Now(),
+		Runner: r, kind: store.Restart, cluster: req.GetCluster(), request: req, stepClock: req.GetStepClock(),
+		readData: req.GetReadData() || req.GetDryRun(), p: p, begun: time.Now(),
 	}}, nil
 }
 

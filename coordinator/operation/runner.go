@@ -96,6 +96,7 @@ func (r *Runner) claim(ctx context.Context, kind store.Kind, cluster string, w t
 	endUse := func() {}
 	if kind == store.Checkpoint || kind == store.Restart { // these read or write packs
 		use := term.Work{Text: fmt.Sprintf("%s of cluster %s", w.Text, cluster), GiveWay: w.GiveWay}
+		use.Cluster, use.Round = cluster, kind == store.Checkpoint
 		if endUse, err = r.Term.UsePacks(ctx, use); err != nil {
 			return nil, err
 		}

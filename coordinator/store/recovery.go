@@ -13,6 +13,17 @@ type Lineage struct {
 	// Oldest is the epoch from which on all checkpoints up to Origin are known to be earlier states of Origin.
 	Oldest uint64    `json:"oldest,omitempty"`
 	Begun  time.Time `json:"begun,omitzero"` // since when it runs; zero: it does not
+	// First is the epoch of the cluster's first incarnation; 0: unknown.
+	First uint64 `json:"first,omitempty"`
+}
+
+// Inherited reports whether a checkpoint is one that an earlier cluster of this name has left. Epochs decide, as
+// far as they are known, because clocks may step.
+func (c Cluster) Inherited(checkpoint uint64, created time.Time) bool {
+	if c.Lineage.First != 0 {
+		return checkpoint < c.Lineage.First
+	}
+	return (c.Since == 0 || checkpoint < c.Since) && created.Before(c.Created)
 }
 
 // NextLineage returns the lineage of an incarnation that replaces the present one, from a checkpoint. Its
@@ -113,7 +124,12 @@ func (c *Cluster) Replace(next Successor, now time.Time) {
 	c.EndIncarnation(now)
 	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STARTING, ""
 	c.Assignments, c.Fencing, c.Replaced = next.Assignments, next.Fencing, max(c.Fencing, c.Replaced)
+	first := c.Lineage.First
+	if c.Since == 0 {
+		first = next.Epoch
+	}
 	c.Since, c.Lineage = next.Epoch, c.NextLineage(next.Checkpoint)
+	c.Lineage.First = first
 	c.Incarnation++
 }
 

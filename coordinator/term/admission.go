@@ -12,6 +12,10 @@ import (
 type Work struct {
 	ID   string // of the request; empty: it cannot be repeated
 	Text string // describes the work to callers that it blocks, e.g. "checkpoint"
+	// Cluster is the cluster whose checkpoints UsePacks or BeginDeletion is about; empty: all clusters.
+	Cluster string
+	// Round says that the work of UsePacks is a round, which may rely on any pack; see Rounds.
+	Round bool
 	// GiveWay ends automatic work, with the reason, because an operator's work needs its place.
 	// It is nil for the work of an operator, which never gives way.
 	GiveWay context.CancelCauseFunc
@@ -21,9 +25,8 @@ type Work struct {
 // checkpoint ends within a few seconds, unless a node or the repository does not answer.
 const givingWay = 30 * time.Second
 
-// admission admits one operation per cluster at a time. It also keeps the deletion of
-// checkpoints apart from everything that reads or writes packs: no manifest lists the pages
-// of a round before it commits, so a concurrent sweep would delete them as garbage.
+// admission admits one operation per cluster at a time. It also keeps the deletion of a cluster's
+// checkpoints apart from the work that takes or reads them.
 //
 // Automatic work gives way to that of an operator. Otherwise work is refused while other
 // work is in its way.
@@ -35,7 +38,7 @@ type admission struct {
 	mu        sync.Mutex
 	running   map[string]*admitted // by cluster; guarded by mu
 	users     map[*admitted]bool   // current users of packs; guarded by mu
-	deletions map[*admitted]bool   // at most one; guarded by mu
+	deletions map[*admitted]bool   // at most one per cluster; guarded by mu
 	released  func(cluster string) // called when an operation has ended; guarded by mu
 }
 
@@ -114,11 +117,11 @@ func (a *admission) Await(ctx context.Context, cluster, id string) error {
 	}
 }
 
-// UsePacks prevents deletions until end is called. On error (Busy) a deletion is in
+// UsePacks prevents deletions of the checkpoints of w.Cluster until end is called. On error (Busy) a deletion is in
 // progress.
 func (a *admission) UsePacks(ctx context.Context, w Work) (end func(), err error) {
 	mine, err := a.admit(ctx, w, func(mine *admitted) *admitted {
-		if other := anyOf(a.deletions); other != nil {
+		if other := w.meets(a.deletions); other != nil {
 			return other
 		}
 		a.users[mine] = true
@@ -130,14 +133,14 @@ func (a *admission) UsePacks(ctx context.Context, w Work) (end func(), err error
 	return a.leaver(a.users, mine), nil
 }
 
-// BeginDeletion prevents all use of packs until end is called. On error (Busy) packs are in
-// use, and the message says by what.
+// BeginDeletion prevents all use of the checkpoints of w.Cluster until end is called. On error (Busy) they
+// are in use, and the message says by what.
 func (a *admission) BeginDeletion(ctx context.Context, w Work) (end func(), err error) {
 	mine, err := a.admit(ctx, w, func(mine *admitted) *admitted {
-		if other := anyOf(a.deletions); other != nil {
+		if other := w.meets(a.deletions); other != nil {
 			return other
 		}
-		if other := anyOf(a.users); other != nil {
+		if other := w.meets(a.users); other != nil {
 			return other
 		}
 		a.deletions[mine] = true
@@ -201,12 +204,41 @@ func (a *admission) leaver(set map[*admitted]bool, mine *admitted) func() {
 	})
 }
 
-// anyOf returns some work of the set, an operator's if there is any, or nil.
-func anyOf(set map[*admitted]bool) (found *admitted) {
-	for w := range set {
-		if found = w; w.GiveWay == nil {
+// meets returns some work of the set for the same cluster, an operator's if there is any, or nil.
+func (w Work) meets(set map[*admitted]bool) (found *admitted) {
+	for other := range set {
+		if w.Cluster != "" && other.Cluster != "" && w.Cluster != other.Cluster {
+			continue
+		}
+		if found = other; other.GiveWay == nil {
 			break
 		}
 	}
 	return found
+}
+
+// Rounds returns a function that waits until the rounds have ended that are in flight now, or nil if there are
+// none. It does not wait for rounds that begin later.
+func (a *admission) Rounds() (await func(context.Context) error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var rounds []*admitted
+	for user := range a.users {
+		if user.Round {
+			rounds = append(rounds, user)
+		}
+	}
+	if len(rounds) == 0 {
+		return nil
+	}
+	return func(ctx context.Context) error {
+		for _, r := range rounds {
+			select {
+			case <-r.ended:
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
+		}
+		return nil
+	}
 }

@@ -2,7 +2,7 @@
 //
 // Every change is made in a term and carries its fence, so that the store and the agents
 // refuse the changes of a deposed leader. A term also admits work: one operation per
-// cluster at a time, and no deletion of checkpoints while their packs are in use.
+// cluster at a time, and no deletion of its checkpoints while they are in use.
 package term
 
 import (

@@ -22,7 +22,8 @@ func newRestartCommand(o *operator) *cobra.Command {
 latest, Fermata skips damaged checkpoints and uses the newest intact one.
 
 First, Fermata checks the free memory, the QEMU version and the disk images on
-the nodes, and reads every page of the checkpoint. --dry-run stops there.
+the nodes. It verifies each page as it loads it. --dry-run makes the same checks
+and reads every page of the checkpoint, but starts no guest.
 
 --on takes two kinds of entries: GUEST=NODE puts one guest on one node, and a
 plain NODE restricts the whole cluster to the nodes listed in this way.

@@ -1,0 +1,34 @@
+package archive
+
+import (
+	"context"
+
+	"fermata/imageio/prune"
+)
+
+// Garbage receives a value when checkpoints have been deleted whose data only Sweep frees.
+func (a *Archive) Garbage() <-chan struct{} { return a.garbage }
+
+func (a *Archive) noteGarbage() {
+	select {
+	case a.garbage <- struct{}{}:
+	default: // one sweep frees the data of all
+	}
+}
+
+// Sweep frees the data that nothing needs, for all clusters together. It runs beside everything else, and may
+// wait for the rounds in flight. After an error, Garbage has a value.
+func (a *Archive) Sweep(ctx context.Context, rounds prune.Rounds) error {
+	var report prune.SweepReport
+	err := a.CheckOwner(ctx)
+	if err == nil {
+		report, err = prune.SweepBeside(ctx, a.storage(ctx), rounds)
+	}
+	if err != nil {
+		a.noteGarbage()
+		return err
+	}
+	a.keepReserve(ctx)
+	a.log.Info("space of deleted checkpoints freed", "packs", report.Packs, "freed-bytes", report.FreedBytes)
+	return nil
+}

@@ -1,0 +1,63 @@
+package keeper
+
+import (
+	"context"
+	"time"
+
+	"fermata/coordinator/archive"
+	"fermata/coordinator/history"
+	"fermata/protocol/api"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+// sweepRest is how many times as long as it has worked a sweep rests afterwards. A sweep lists the whole repository,
+// so it may keep the file system busy for only a part of the time.
+const sweepRest = 9
+
+// Sweep frees the data of deleted checkpoints until the keeper is closed. One sweep serves all clusters that have
+// deleted any since the last one. No operation waits for it.
+func (k *Keeper) Sweep(a *archive.Archive) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.spawn(func() {
+		reported := ""
+		for rest := time.Duration(0); wait.For(k.ctx, rest) == nil; {
+			select {
+			case <-a.Garbage():
+			case <-k.ctx.Done():
+				return
+			}
+			worked, err := k.sweep(a)
+			if rest = sweepRest * worked; err == nil || k.ctx.Err() != nil {
+				reported = ""
+				continue
+			}
+			rest = min(max(rest, turnRetry), idle)
+			if why := text.OneLine(err); why != reported {
+				reported = why
+				k.Logger.Error("cannot free the space of deleted checkpoints, retrying", "error", err)
+				k.History.Record(&api.HistoryEntry{
+					Kind: history.Retention + history.Failed, Text: "cannot free the space of deleted checkpoints: " + why,
+				})
+			}
+		}
+	})
+}
+
+// sweep sweeps once, and returns how long that took without the wait for rounds.
+func (k *Keeper) sweep(a *archive.Archive) (worked time.Duration, err error) {
+	begun := time.Now()
+	var waited time.Duration
+	err = a.Sweep(k.ctx, func() func(context.Context) error {
+		await := k.Term.Rounds()
+		if await == nil {
+			return nil
+		}
+		return func(ctx context.Context) error {
+			defer func(since time.Time) { waited += time.Since(since) }(time.Now())
+			return await(ctx)
+		}
+	})
+	return time.Since(begun) - waited, err
+}
