@@ -10,6 +10,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/job"
 	"fermata/coordinator/keeper"
 	"fermata/coordinator/site"
 	"fermata/coordinator/store"
@@ -64,6 +65,8 @@ type Config struct {
 	// JobExpiry is how long the checkpoints of an unfinished batch job are kept after its last attempt.
 	// Default 30 days.
 	JobExpiry time.Duration
+	// JobLimits bound what the batch jobs of each user may have. Default: no limits.
+	JobLimits job.Limits
 
 	// ShutdownGrace is how long calls in flight may take to end once Run's context has
 	// ended. Their rounds are aborted, and the guests keep running. Default 10s.
@@ -164,6 +167,7 @@ func (c *Config) Validate() error {
 	if c.JobExpiry < 0 {
 		errs = append(errs, fmt.Errorf("job_expiry: negative (%s)", c.JobExpiry))
 	}
+	errs = append(errs, fault.Wrap(fault.Invalid, c.JobLimits.Validate(), "job_limits"))
 	if c.ShutdownGrace < 0 {
 		errs = append(errs, fmt.Errorf("shutdown_grace: negative (%s)", c.ShutdownGrace))
 	}

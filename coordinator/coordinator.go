@@ -365,10 +365,12 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	l.operations = operation.New(operation.Config{
 		Term: t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
 		History: l.history, FenceCommand: c.cfg.FenceCommand, LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
+		Admit: func(ctx context.Context, cluster string) error { return l.jobs.AdmitCheckpoint(ctx, cluster) },
 	})
 	l.jobs = &job.Jobs{
 		Guard: c.guard(), Term: t, Nodes: l.nodes, Operations: l.operations, Archive: c.archive, Status: c.status,
 		History: l.history, Clock: c.cfg.Clock, Expiry: c.cfg.JobExpiry, Wake: func(cluster string) { l.keeper.Look(cluster) },
+		Limits: c.cfg.JobLimits,
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,

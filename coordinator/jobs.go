@@ -31,6 +31,16 @@ func (s *operatorServer) EndJob(ctx context.Context, req *api.EndJobRequest) (*a
 	})
 }
 
+// checkpointOfJob takes a checkpoint that a job has asked for.
+func checkpointOfJob(
+	r *operation.Runner, ctx context.Context, req *api.CheckpointRequest, p operation.Progress,
+) (*api.Event, error) {
+	if req.GetFinishByUnixNs() == 0 {
+		r.AwaitAutomatic(ctx, req.GetCluster())
+	}
+	return r.Checkpoint(ctx, req, p)
+}
+
 // listOwn is ListClusters for a job.
 func (s *operatorServer) listOwn(ctx context.Context) (*api.ListClustersReply, error) {
 	name, err := s.c.guard().Own(ctx)

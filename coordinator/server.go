@@ -110,7 +110,11 @@ func (s *operatorServer) GetCluster(ctx context.Context, req *api.GetClusterRequ
 	if err := store.CheckName("cluster", req.GetName()); err != nil {
 		return nil, err
 	}
-	return s.c.status.Cluster(ctx, req.GetName())
+	c, err := s.c.status.Cluster(ctx, req.GetName())
+	if err == nil && len(c.GetGuests()) == 0 && job.Calls(ctx) { // an earlier version would take that for the end
+		return nil, fault.New(fault.Unavailable, "%s", c.GetReason())
+	}
+	return c, err
 }
 
 func (s *operatorServer) StartCluster(req *api.StartClusterRequest, stream grpc.ServerStreamingServer[api.Event]) error {
@@ -168,6 +172,9 @@ func checkCheckpoint(req *api.CheckpointRequest) error {
 func (s *operatorServer) TakeCheckpoint(req *api.CheckpointRequest, stream grpc.ServerStreamingServer[api.Event]) error {
 	if err := checkCheckpoint(req); err != nil {
 		return err
+	}
+	if job.Calls(stream.Context()) {
+		return ledEvents(stream, s.c, req, checkpointOfJob)
 	}
 	return ledEvents(stream, s.c, req, (*operation.Runner).Checkpoint)
 }

@@ -62,6 +62,9 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		n := room(v, s.Name)
 		if w.Job != nil {
 			n.VCPUs = 0 // the batch system has given the job its share of each node
+			if share, limited := v.Info.GetJobMemoryBytes()[w.Job.GetId()]; limited {
+				n.MemoryFree = min(n.MemoryFree, share)
+			}
 		}
 		nodes = append(nodes, n)
 		if len(w.Nodes) == 0 || slices.Contains(w.Nodes, v.Info.GetName()) {

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -56,6 +57,8 @@ type Agent struct {
 	cfg  Config // immutable
 	repo *repository.Repository
 
+	news chan struct{} // buffered 1; makes the agent register at once
+
 	mu          sync.Mutex
 	address     string                       // guarded by mu
 	incarnation int                          // guarded by mu
@@ -69,6 +72,7 @@ type Agent struct {
 	replaced    string                       // firmware that images lack; guarded by mu
 	jobs        []*api.Job                   // guarded by mu
 	missing     string                       // other memory that images lack; guarded by mu
+	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 }
 
 // cluster is the agent's state of one cluster.
@@ -117,7 +121,7 @@ func New(ctx context.Context, cfg Config) (*Agent, error) {
 		}
 	}
 	return &Agent{
-		cfg: cfg, repo: repo, incarnation: 1,
+		cfg: cfg, repo: repo, incarnation: 1, news: make(chan struct{}, 1), jobMemory: map[string]uint64{},
 		clusters: map[string]*cluster{}, faults: map[Call][]Fault{},
 	}, nil
 }
@@ -191,6 +195,7 @@ func (a *Agent) register(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-time.After(wait):
+		case <-a.news:
 		}
 	}
 	return nil
@@ -376,6 +381,17 @@ func (a *Agent) BeginJob(attempt *api.Job) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.jobs = append(slices.DeleteFunc(a.jobs, attempt.Same), attempt)
+	select {
+	case a.news <- struct{}{}:
+	default:
+	}
+}
+
+// LimitJob makes the node report that a job may use so much memory.
+func (a *Agent) LimitJob(id string, bytes uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.jobMemory[id] = bytes
 }
 
 // EndJob undoes BeginJob, and destroys the job's guests.
@@ -404,7 +420,7 @@ func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	info := &api.NodeInfo{
-		Features: api.Features(), Jobs: slices.Clone(a.jobs),
+		Features: api.Features(), Jobs: slices.Clone(a.jobs), JobMemoryBytes: maps.Clone(a.jobMemory),
 		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation),

@@ -47,7 +47,12 @@ func (h Holds) Needed(ctx context.Context, cluster string, epoch uint64) bool {
 		return true // a rollback that fails early returns to the incarnation before
 	}
 	current := err == nil && c.Since == epoch && c.State != api.ClusterState_CLUSTER_STATE_STOPPED
-	seen, err := h.Nodes.Inventory(ctx)
+	var seen inventory.Nodes
+	if err == nil {
+		seen, err = h.Nodes.InventoryOf(ctx, h.Nodes.NodesOf(c))
+	} else { // the store was lost, so the nodes may not have registered their guests yet
+		seen, err = h.Nodes.Inventory(ctx)
+	}
 	if err != nil {
 		return true
 	}

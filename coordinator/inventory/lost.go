@@ -148,6 +148,7 @@ func (r *Registry) Forget(ctx context.Context, name string) error {
 	defer r.mu.Unlock()
 	delete(r.incarnations, name)
 	delete(r.troubles, name)
+	delete(r.reported, name)
 	return nil
 }
 

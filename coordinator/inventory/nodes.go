@@ -53,6 +53,11 @@ func (r *Registry) Inventory(ctx context.Context) (Nodes, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
+	return r.query(ctx, infos)
+}
+
+// query asks those of the nodes that are alive for their current state.
+func (r *Registry) query(ctx context.Context, infos []*api.NodeInfo) (Nodes, error) {
 	nodes := Registered(infos)
 	var wg sync.WaitGroup
 	for _, v := range nodes {

@@ -48,6 +48,8 @@ type Registry struct {
 	troubles     map[string][]trouble // of each node, as it last reported them; guarded by mu
 	queried      map[string][]trouble // see noteEndings; guarded by mu
 	changed      func(cluster string) // see OnChange; guarded by mu
+
+	reported map[string]*api.NodeInfo // latest registration of each node, which is immutable; guarded by mu
 }
 
 // New returns the registry for a term that begins now.
@@ -56,7 +58,7 @@ func New(cfg Config) *Registry {
 		cfg: cfg, begun: time.Now(),
 		incarnations: map[string]string{}, heard: map[string]time.Time{}, lost: map[string]time.Time{},
 		created: map[string]time.Time{}, troubles: map[string][]trouble{}, queried: map[string][]trouble{},
-		changed: func(string) {},
+		changed: func(string) {}, reported: map[string]*api.NodeInfo{},
 	}
 }
 
@@ -116,6 +118,7 @@ func (r *Registry) Register(ctx context.Context, req *api.RegisterRequest) (*api
 	if err := r.cfg.Store.PutNode(ctx, r.cfg.Term.Fence(), info, ttl); err != nil {
 		return nil, fmt.Errorf("register node %s: %w", info.GetName(), err)
 	}
+	r.noteReport(info)
 	r.noteAlive(info.GetName())
 	r.noteIncarnation(info)
 	r.noteTroubles(info)

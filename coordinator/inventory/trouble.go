@@ -60,6 +60,7 @@ func (r *Registry) Inherit(ctx context.Context) error {
 	defer r.mu.Unlock()
 	for _, info := range infos { // none if a record is damaged; the node's next registration repairs it
 		r.troubles[info.GetName()], _ = troublesOf(info)
+		r.reported[info.GetName()] = info
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package job
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"google.golang.org/grpc"
 
@@ -140,21 +139,11 @@ func (g Guard) Own(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	c, err := g.find(ctx, caller.GetUid(), func(j store.Job) bool { return heldBy(caller)(j) == nil })
-	return c.Name, err
-}
-
-// find returns a cluster of a user whose job matches, or the zero Cluster. It reads only that user's clusters, because
-// a hook calls it for every job of the site.
-func (g Guard) find(ctx context.Context, uid uint32, matches func(store.Job) bool) (store.Cluster, error) {
-	all, err := g.Store.ClustersWithPrefix(ctx, store.JobCluster(uid, ""))
+	all, err := clustersOfUser(ctx, g.Store, caller.GetUid())
 	for _, c := range all {
-		if c.Job.ID != "" && matches(c.Job) {
-			return c, nil
+		if heldBy(caller)(c.Job) == nil {
+			return c.Name, nil
 		}
 	}
-	if err != nil && fault.ClassOf(err) != fault.Corrupt { // one damaged record must not stop all jobs
-		return store.Cluster{}, fmt.Errorf("list clusters: %w", err)
-	}
-	return store.Cluster{}, nil
+	return "", err
 }

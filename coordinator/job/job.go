@@ -4,7 +4,7 @@
 //
 // Invariants:
 //
-//  1. At most one attempt has a cluster, and only it may command the cluster (guard.go).
+//  1. At most one attempt has a cluster, and only it may command the cluster (take.go, guard.go).
 //  2. The attempt changes only while the cluster is claimed, so never during an operation.
 //  3. Guests of an attempt that has ended are stopped without a command (tend.go).
 package job
@@ -28,10 +28,11 @@ import (
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/identity"
 	"fermata/protocol/wait"
 )
 
-// Jobs serves the jobs of one term. All fields are required, and immutable.
+// Jobs serves the jobs of one term. All exported fields but Limits are required, and all are immutable.
 //
 // Concurrency: safe for use by several goroutines.
 type Jobs struct {
@@ -45,6 +46,11 @@ type Jobs struct {
 	Clock      clockwork.Clock
 	Expiry     time.Duration        // after which a cluster that no job has is deleted
 	Wake       func(cluster string) // makes the keeper call Tend
+	Limits     Limits
+
+	index index
+	usage usageCache
+	turns turns
 }
 
 // BeginAttempt gives the calling job its cluster and lets it run. It may be repeated.
@@ -57,22 +63,41 @@ func (j *Jobs) BeginAttempt(ctx context.Context, req *api.BeginAttemptRequest, p
 	if err != nil {
 		return nil, err
 	}
-	seen, err := j.Nodes.Inventory(ctx)
+	if s.Name, err = j.nameOf(ctx, caller, req); err != nil {
+		return nil, err
+	}
+	peer, _ := identity.PeerFromContext(ctx) // caller has checked it
+	a := applicant{Job: caller, req: req, spec: s, node: peer.Node}
+	if a.nodes, err = j.nodesOf(ctx, a); err != nil {
+		return nil, err
+	}
+	if err := a.checkAllocation(); err != nil {
+		return nil, err
+	}
+	c, err := j.take(ctx, a)
 	if err != nil {
 		return nil, err
 	}
-	if n := hosts(seen.Usable(), caller); n < int(req.GetNodes()) {
-		return nil, fault.New(fault.Unavailable, "the agents of only %d of the job's %d nodes answer", n, req.GetNodes())
-	}
-	c, err := j.take(ctx, s, caller, seen, req.GetFresh())
-	if err != nil {
-		return nil, err
-	}
+	result, err := j.bringUp(ctx, c, a, p)
+	return result, a.blameOthers(err)
+}
+
+// applicant is an attempt that asks for its cluster.
+type applicant struct {
+	*api.Job
+	req   *api.BeginAttemptRequest
+	spec  *spec.Spec
+	node  string          // from which it calls
+	nodes inventory.Nodes // that it has
+}
+
+// bringUp lets the cluster run that an attempt has taken.
+func (j *Jobs) bringUp(ctx context.Context, c store.Cluster, a applicant, p operation.Progress) (*api.Event, error) {
 	if c.Since > c.Job.After && c.State == api.ClusterState_CLUSTER_STATE_RUNNING { // an answer was lost
 		shown, err := j.Status.Cluster(ctx, c.Name)
 		return &api.Event{Result: &api.Event_Cluster{Cluster: shown}}, err
 	}
-	ctx = operation.Provided(ctx, heldBy(caller))
+	ctx = operation.Provided(ctx, heldBy(a.Job))
 	// An earlier attempt may have left guests. They must take no checkpoint while the next steps choose one.
 	if !atRest(c) {
 		if _, err := j.Operations.Stop(ctx, &api.StopClusterRequest{Name: c.Name}, p); err != nil {
@@ -84,81 +109,20 @@ func (j *Jobs) BeginAttempt(ctx context.Context, req *api.BeginAttemptRequest, p
 		return nil, fault.Wrap(fault.Unavailable, err, "look for checkpoints")
 	}
 	newest := slices.Max(append(epochs, 0))
-	if c.Job.Void || newest < max(c.Job.Oldest, 1) {
-		return j.boot(ctx, c, s, newest, p)
-	}
-	return j.resume(ctx, c, s, p)
-}
-
-// hosts returns how many of the nodes report an attempt.
-func hosts(nodes []*inventory.Node, attempt *api.Job) (n int) {
-	for _, v := range nodes {
-		if v.Info.Hosts(attempt) {
-			n++
+	switch usable := newest >= max(c.Job.Oldest, 1); {
+	case c.Job.Void:
+	case usable:
+		if a.req.GetFreshOnce() && c.Incarnation == 0 {
+			p(&api.Event{Step: api.StepJob, Text: "the coordinator does not know whether the checkpoints of cluster " +
+				c.Name + " are older than this job, so the job continues from them"})
 		}
+		return j.resume(ctx, c, a.spec, p)
+	case !c.Checkpoints.Last.IsZero():
+		gone := fault.New(fault.NotFound, "the checkpoints of cluster %s are gone from the repository; the newest was "+
+			"taken at %s", c.Name, c.Checkpoints.Last.UTC().Format(time.RFC3339))
+		return nil, fault.WithHint(gone, "ask the administrator whether they were purged or deleted, or add --fresh")
 	}
-	return n
-}
-
-// take makes caller the attempt that has the cluster of s, and returns the cluster's record.
-func (j *Jobs) take(ctx context.Context, s *spec.Spec, caller *api.Job, seen inventory.Nodes, fresh bool) (store.Cluster, error) {
-	had, err := j.find(ctx, caller.GetUid(), func(holder store.Job) bool { return holder.Is(caller) })
-	switch {
-	case err != nil:
-		return had, err
-	case had.Name == s.Name:
-		return had, heldBy(caller)(had.Job)
-	case had.Name != "":
-		return had, fault.New(fault.Denied, "%s has cluster %s already, and cannot have two", caller.Text(), had.Name)
-	}
-	change := func(c *store.Cluster) error {
-		if c.Job.Is(caller) { // the write is being repeated
-			return nil
-		}
-		if err := mayTake(*c, caller, seen); err != nil {
-			return err
-		}
-		c.Job = store.Job{UID: caller.Uid, ID: caller.Id, Attempt: caller.Attempt, After: c.Epoch, Void: c.Job.Void || fresh, Oldest: c.Job.Oldest}
-		return nil
-	}
-	// Try it before the claim, so that an automatic checkpoint does not give way in vain.
-	if c, err := j.Store.Outline(ctx, s.Name); err == nil {
-		if err := change(&c); err != nil {
-			return c, err
-		}
-	}
-	release, err := j.Term.Claim(ctx, s.Name, term.Work{Text: "beginning of " + caller.Text()})
-	if err != nil {
-		return had, err
-	}
-	defer release()
-	if err = j.update(ctx, s.Name, change); errors.Is(err, store.ErrNotFound) {
-		c := store.Cluster{Name: s.Name, Created: j.Clock.Now(), State: api.ClusterState_CLUSTER_STATE_STOPPED}
-		c.Job = store.Job{UID: caller.Uid, ID: caller.Id, Attempt: caller.Attempt, Void: fresh}
-		if c.Spec, err = s.Encode(); err == nil {
-			err = j.Store.CreateCluster(ctx, j.Term.Fence(), c)
-		}
-	}
-	if err != nil {
-		return had, err
-	}
-	return j.Store.Cluster(ctx, s.Name)
-}
-
-// mayTake decides whether an attempt may take a cluster from the one that had it last.
-func mayTake(c store.Cluster, caller *api.Job, seen inventory.Nodes) error {
-	holder := c.Job.API()
-	switch {
-	case holder.GetUid() != caller.Uid:
-		return fault.New(fault.Denied, "cluster %s does not belong to user %d", c.Name, caller.Uid)
-	case holder.Same(caller) && holder.Attempt > caller.Attempt:
-		return fault.New(fault.Denied, "a later attempt of %s has taken cluster %s", caller.Text(), c.Name)
-	case holder.Same(caller) || !c.Job.Runs():
-		return nil
-	case slices.ContainsFunc(seen, func(v *inventory.Node) bool { return v.Alive && v.Info.Hosts(holder) }):
-		return fault.WithHint(fault.New(fault.Exists, "%s runs cluster %s", holder.Text(), c.Name), "wait for that job, or choose another key")
-	}
-	return nil
+	return j.boot(ctx, c, a.spec, newest, p)
 }
 
 // resume restarts a cluster from its newest checkpoint, with the policies of s.
@@ -206,12 +170,19 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 	if err != nil {
 		return err
 	}
-	c, err := j.find(ctx, caller.GetUid(), func(holder store.Job) bool { return holder.Is(caller) })
+	c, err := j.clusterOf(ctx, caller, func(holder store.Job) bool { return holder.Is(caller) })
 	if err != nil || c.Name == "" {
 		return err
 	}
-	if err := j.release(ctx, c, finished); err != nil {
+	var unreadable error // the job has then seen no guests, so it cannot know that they have finished
+	if finished {
+		_, unreadable = spec.Stored(c.Name, c.Spec)
+	}
+	if err := j.release(ctx, c, finished && unreadable == nil); err != nil {
 		return err
+	}
+	if unreadable != nil {
+		return fault.Wrap(fault.Corrupt, unreadable, "the checkpoints are kept")
 	}
 	return wait.Until(ctx, inventory.Pause, func() (bool, error) {
 		now, err := j.Store.Outline(ctx, c.Name)
@@ -225,7 +196,9 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 // EndJob ends the attempts of a job that began no later than that of req, and returns the name of its cluster.
 func (j *Jobs) EndJob(ctx context.Context, req *api.EndJobRequest) (cluster string, err error) {
 	job := req.GetJob()
-	c, err := j.find(ctx, job.GetUid(), func(holder store.Job) bool { return holder.API().Same(job) && holder.Attempt <= job.GetAttempt() })
+	c, err := j.clusterOf(ctx, job, func(holder store.Job) bool {
+		return holder.Of(job, req.GetOrigin()) && holder.Attempt <= job.GetAttempt()
+	})
 	switch {
 	case err != nil:
 	case c.Name == "":

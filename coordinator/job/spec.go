@@ -20,6 +20,11 @@ func specOf(caller *api.Job, req *api.BeginAttemptRequest) (*spec.Spec, error) {
 	if err := errors.Join(api.CheckJobWord("key", req.GetKey()), err); err != nil {
 		return nil, err
 	}
+	if req.GetOrigin() != "" {
+		if err := api.CheckJobWord("origin", req.GetOrigin()); err != nil {
+			return nil, err
+		}
+	}
 	s.Name = store.JobCluster(caller.Uid, req.GetKey())
 	for _, g := range s.Guests {
 		if g.Node != "" || g.Adopt != "" {

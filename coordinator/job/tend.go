@@ -75,11 +75,10 @@ func unchanged(c store.Cluster) func(store.Job) error {
 // present reports whether the attempt of a cluster may still be on a node. A node that is silent may have it.
 func (j *Jobs) present(ctx context.Context, c store.Cluster) (bool, error) {
 	attempt := c.Job.API()
-	infos, err := j.Store.Nodes(ctx)
-	if err != nil || hosts(inventory.Registered(infos), attempt) > 0 {
-		return true, err
+	if len(j.Nodes.Hosting(attempt)) > 0 {
+		return true, nil
 	}
-	seen, err := j.Nodes.Inventory(ctx) // the attempt may be newer than the registrations
+	seen, err := j.Nodes.InventoryOf(ctx, j.Nodes.NodesOf(c)) // the attempt may be newer than the registrations
 	return slices.ContainsFunc(seen, func(v *inventory.Node) bool {
 		return v.Info.Hosts(attempt) || v.Alive && !v.Answered && len(c.GuestsOn(v.Info.GetName())) > 0
 	}), err
@@ -128,6 +127,11 @@ func (j *Jobs) forget(ctx context.Context, c store.Cluster, work term.Work) erro
 	if err != nil {
 		return err
 	}
+	defer j.usage.forget(c.Name)
 	// This must not give way: its outcome has to be known before an attempt takes the cluster.
-	return j.Term.Surely(j.Term.Context(), func(ctx context.Context) error { return j.Store.DeleteCluster(ctx, j.Term.Fence(), c.Name) })
+	err = j.Term.Surely(j.Term.Context(), func(ctx context.Context) error { return j.Store.DeleteCluster(ctx, j.Term.Fence(), c.Name) })
+	if err == nil {
+		j.index.forget(c.Job.UID, c.Name)
+	}
+	return err
 }

@@ -62,7 +62,7 @@ func (s *supervisor) observe(ctx context.Context, c store.Cluster) (recovery.Fai
 	if err := s.Nodes.AwaitVerdicts(ctx, c); err != nil {
 		return recovery.Failure{}, err
 	}
-	infos, err := s.Store.Nodes(ctx)
+	infos, err := s.Store.NodesNamed(ctx, c.AssignedNodes())
 	if err != nil {
 		return recovery.Failure{}, err
 	}
@@ -70,7 +70,7 @@ func (s *supervisor) observe(ctx context.Context, c store.Cluster) (recovery.Fai
 	if sure || f.Causes != 0 {
 		return f, nil
 	}
-	seen, err := s.Nodes.Inventory(ctx)
+	seen, err := s.Nodes.InventoryOf(ctx, c.AssignedNodes())
 	if err != nil {
 		return f, err
 	}

@@ -92,8 +92,11 @@ func (o *conditional) run(ctx context.Context) (*api.Event, error) {
 //
 // On error: the class is busy if the checkpoint has to wait for its turn.
 func (r *Runner) TakeAutomatic(ctx context.Context, cluster string) error {
+	if err := r.admit(ctx, cluster); err != nil {
+		return err
+	}
 	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
-		work := term.Work{Text: "automatic checkpoint", GiveWay: giveWay}
+		work := term.Work{Text: automaticCheckpoint, GiveWay: giveWay}
 		_, err := r.perform(ctx, store.Checkpoint, automatic(history.Checkpoint, cluster), work, r.checkpointing(&api.CheckpointRequest{Cluster: cluster}, quiet))
 		return err
 	})

@@ -32,7 +32,7 @@ func (r *Runner) standing(ctx context.Context, cluster string, epoch uint64, pat
 	}
 	now, sure, begun := notMade, false, time.Now()
 	err = wait.Until(ctx, inventory.Pause, func() (bool, error) {
-		seen, err := r.Nodes.Inventory(ctx)
+		seen, err := r.Nodes.InventoryOf(ctx, c.AssignedNodes())
 		if err != nil {
 			return false, err
 		}
@@ -127,15 +127,13 @@ func (r *raising) releaseMade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	infos, err := r.Store.Nodes(ctx)
+	infos, err := r.Store.NodesNamed(ctx, c.AssignedNodes())
 	if err != nil {
 		return err
 	}
 	var nodes []deploy.Node
 	for _, info := range infos {
-		if len(c.GuestsOn(info.GetName())) > 0 {
-			nodes = append(nodes, deploy.NodeOf(info))
-		}
+		nodes = append(nodes, deploy.NodeOf(info))
 	}
 	_, err = r.release(ctx, r.incarnation, nodes, r.stepClock, quiet)
 	return err

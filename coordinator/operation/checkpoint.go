@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -48,6 +47,9 @@ type checkpoint struct {
 // Checkpoint takes a checkpoint. If ctx ends first, the checkpoint is aborted and the
 // guests keep running.
 func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p Progress) (*api.Event, error) {
+	if err := r.admit(ctx, req.GetCluster()); err != nil {
+		return nil, err
+	}
 	if req.GetFinishByUnixNs() != 0 && r.Term.Claimed(req.GetCluster()) != "" {
 		// Perhaps by an automatic checkpoint, which must not give way to one that is not begun.
 		if err := r.checkpointing(req, quiet).plan(ctx); fault.ClassOf(err) == fault.Deadline {
@@ -273,8 +275,8 @@ func (r *Runner) CancelCheckpoint(cluster string) error {
 // membersOf returns the nodes with guests of the cluster. It refuses a node whose lease has
 // expired, because the round could only wait for it.
 func (r *Runner) membersOf(ctx context.Context, c store.Cluster) ([]deploy.Node, error) {
-	names := slices.Compact(slices.Sorted(maps.Values(c.Assignments)))
-	infos, err := r.Nodes.Await(ctx, names)
+	names := c.AssignedNodes()
+	infos, err := r.Nodes.AwaitNamed(ctx, names)
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}

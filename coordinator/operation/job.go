@@ -3,11 +3,17 @@ package operation
 import (
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/schedule"
+	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
+	"fermata/protocol/wait"
 )
 
 type provisoKey struct{}
@@ -30,13 +36,14 @@ func (r *Runner) checkProviso(ctx context.Context, cluster string) error {
 	return check(c.Job)
 }
 
-// Resume is a rollback to the newest intact checkpoint. It uses none that is older than oldest.
+// Resume is a rollback to the newest intact checkpoint of the cluster's present run. It uses none that is older than
+// oldest.
 func (r *Runner) Resume(ctx context.Context, cluster string, oldest uint64, p Progress) (*api.Event, error) {
 	o, err := r.restarting(&api.RestartRequest{Cluster: cluster, Rollback: true}, p)
 	if err != nil {
 		return nil, err
 	}
-	o.oldest = oldest
+	o.oldest = max(oldest, 1)
 	return r.do(ctx, store.Restart, cluster, "", o)
 }
 
@@ -45,6 +52,58 @@ func (r *Runner) StopAutomatic(ctx context.Context, cluster string) error {
 	o := &stop{Runner: r, name: cluster, progress: quiet}
 	_, err := r.perform(ctx, store.Stop, automatic(history.Stop, cluster), term.Work{Text: "automatic stop"}, o)
 	return err
+}
+
+// automaticCheckpoint describes that work to others.
+const automaticCheckpoint = "automatic checkpoint"
+
+// AwaitAutomatic lets an automatic checkpoint of a cluster end, for at most as long as a checkpoint takes. A job
+// that is about to be killed may have time for the rest of that checkpoint, but not for a whole new one.
+func (r *Runner) AwaitAutomatic(ctx context.Context, cluster string) {
+	if r.Term.Claimed(cluster) != automaticCheckpoint {
+		return
+	}
+	c, err := r.Store.Cluster(ctx, cluster)
+	if err != nil {
+		return // the checkpoint that follows reports it
+	}
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(schedule.Cost(c, s, schedule.ReadsAll(c)).Bound(), time.Second))
+	defer cancel()
+	_ = wait.Until(ctx, 10*time.Millisecond, func() (bool, error) { // if the time is up, it has to give way
+		return r.Term.Claimed(cluster) != automaticCheckpoint, nil
+	})
+}
+
+func (r *Runner) admit(ctx context.Context, cluster string) error {
+	if r.Admit == nil || !store.IsJobCluster(cluster) {
+		return nil
+	}
+	return r.Admit(ctx, cluster)
+}
+
+// registeredOf returns some nodes as they registered.
+func (r *Runner) registeredOf(ctx context.Context, names []string) (nodes []*api.NodeInfo, err error) {
+	err = r.Term.Surely(ctx, func(ctx context.Context) (err error) {
+		nodes, err = r.Store.NodesNamed(ctx, names)
+		return err
+	})
+	return nodes, err
+}
+
+// mayHaveGuests returns the nodes on which a start or restart that has failed ends guests. For a job, these are
+// only the nodes that it has used, because a site has many jobs.
+func (r *raising) mayHaveGuests() []*inventory.Node {
+	c, err := r.Store.Cluster(r.Term.Context(), r.cluster)
+	if err != nil || c.Job.ID == "" {
+		return r.seen.Usable()
+	}
+	return slices.DeleteFunc(r.seen.Usable(), func(v *inventory.Node) bool {
+		return len(c.GuestsOn(v.Info.GetName())) == 0 && len(inventory.Nodes{v}.Guests(r.cluster)) == 0
+	})
 }
 
 // tenant returns the job in which the restarted guests run, or nil. A dry run needs none.

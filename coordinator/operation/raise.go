@@ -261,9 +261,13 @@ func (r *raising) record(ctx context.Context, tg target) error {
 // refuseCordoned refuses nodes that have been cordoned since the guests were placed. It follows the record, and a drain
 // reads the records after it has cordoned its node. So at least one of the two sees the other.
 func (r *raising) refuseCordoned(ctx context.Context, tg target) error {
-	nodes, err := r.registered(ctx)
+	var names []string
+	for _, p := range tg.Parts {
+		names = append(names, p.Node.Name)
+	}
+	nodes, err := r.registeredOf(ctx, names)
 	for _, n := range nodes {
-		if n.GetCordon() != "" && slices.ContainsFunc(tg.Parts, func(p deploy.Part) bool { return p.Node.Name == n.GetName() }) {
+		if n.GetCordon() != "" {
 			return fault.New(fault.Unavailable, "node %s has just been cordoned (%s)", n.GetName(), n.GetCordon())
 		}
 	}
@@ -465,7 +469,7 @@ func (r *raising) fail(cause error) error {
 			return cause // keep the operation, which is tried again
 		}
 		var err error
-		if r.seen, err = r.Nodes.Inventory(r.Term.Context()); err != nil {
+		if r.seen, err = r.Nodes.InventoryFor(r.Term.Context(), r.cluster, nil); err != nil {
 			return errors.Join(cause, err)
 		}
 	}
@@ -475,5 +479,5 @@ func (r *raising) fail(cause error) error {
 		r.Logger.Warn("operation failed before it changed any guest", "cluster", r.cluster, "operation", r.op, "reason", cause)
 		return errors.Join(cause, r.Term.End(r.cluster, r.op, r.before.restore))
 	}
-	return r.tearDown(r.incarnation, r.op, inventory.Places(r.seen.Usable()), cause)
+	return r.tearDown(r.incarnation, r.op, inventory.Places(r.mayHaveGuests()), cause)
 }

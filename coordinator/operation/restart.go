@@ -61,7 +61,7 @@ func (r *restart) screen(ctx context.Context) (err error) {
 	if r.req.GetRollback() || r.Term.Claimed(r.cluster) == "" {
 		return nil
 	}
-	if r.seen, err = r.Nodes.Inventory(ctx); err != nil {
+	if r.seen, err = r.Nodes.InventoryFor(ctx, r.cluster, nil); err != nil {
 		return err
 	}
 	return r.checkIdle(ctx)
@@ -156,7 +156,7 @@ func (r *restart) choose(ctx context.Context) (err error) {
 	if r.candidates, err = r.epochs(ctx); err != nil {
 		return err
 	}
-	if r.seen, err = r.Nodes.Inventory(ctx); err != nil {
+	if r.seen, err = r.Nodes.InventoryFor(ctx, r.cluster, r.req.GetNodes()); err != nil {
 		return err
 	}
 	if err := r.checkIdle(ctx); err != nil {
@@ -205,7 +205,7 @@ func (r *restart) epochs(ctx context.Context) ([]uint64, error) {
 	if len(all) == 0 {
 		return nil, fault.New(fault.NotFound, "cluster %s has %w", r.cluster, recovery.ErrNoCheckpoint)
 	}
-	if !r.automatic {
+	if !r.automatic && r.oldest == 0 { // only a person may return to a branch that was left
 		return all, nil
 	}
 	c, err := r.Store.Cluster(ctx, r.cluster)
@@ -345,7 +345,7 @@ func (r *restart) lacking(guests []deploy.Lacking) (replaced, missing []string) 
 
 // lookAgain plans again with the nodes that answer now.
 func (r *restart) lookAgain(epoch uint64) (src *source, err error) {
-	seen, err := r.Nodes.Inventory(r.Term.Context())
+	seen, err := r.Nodes.InventoryFor(r.Term.Context(), r.cluster, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -56,6 +56,9 @@ type Config struct {
 	LeaseTTL     time.Duration   // how long a node counts as alive after it last registered
 	Clock        clockwork.Clock // dates checkpoints for the schedule
 	Logger       hclog.Logger
+
+	// Admit may refuse the next checkpoint of a job's cluster. It is optional.
+	Admit func(ctx context.Context, cluster string) error
 }
 
 // Runner runs the operations of one term.

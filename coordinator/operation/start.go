@@ -148,7 +148,7 @@ func (s *start) choose(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.seen, err = s.Nodes.Inventory(ctx); err != nil {
+	if s.seen, err = s.Nodes.InventoryFor(ctx, s.cluster, nil); err != nil {
 		return err
 	}
 	s.target.spec = c.Spec

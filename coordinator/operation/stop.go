@@ -119,7 +119,13 @@ func settleStop(id string, state api.ClusterState, reason string) func(*store.Cl
 // endGuests ends the guests of a cluster on the nodes in its record and on every other live
 // node. The nodes of a job end its guests themselves, so for those it waits for no lost node, and calls no others.
 func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.Cluster) error {
-	infos, err := r.registered(ctx)
+	var infos []*api.NodeInfo
+	var err error
+	if c.Job.ID == "" {
+		infos, err = r.registered(ctx)
+	} else {
+		infos, err = r.registeredOf(ctx, c.AssignedNodes())
+	}
 	if err != nil {
 		return err
 	}

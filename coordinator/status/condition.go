@@ -65,7 +65,7 @@ func endingOf(g *api.GuestStatus) string {
 // on the latest registrations of the nodes, because agents register at once when a guest
 // ends.
 func (r *Reader) RefuseEnded(ctx context.Context, c store.Cluster) error {
-	infos, err := r.cfg.Store.Nodes(ctx)
+	infos, err := r.cfg.Store.NodesNamed(ctx, c.AssignedNodes())
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}

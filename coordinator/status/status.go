@@ -21,6 +21,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
+	"fermata/protocol/identity"
 )
 
 // Config holds what a Reader needs. All fields are required.
@@ -49,11 +50,17 @@ func (r *Reader) Cluster(ctx context.Context, name string) (*api.Cluster, error)
 	if err != nil {
 		return nil, err
 	}
-	all, err := r.withGuests(ctx, []store.Cluster{rec})
+	var infos []*api.NodeInfo
+	if p, _ := identity.PeerFromContext(ctx); rec.Job.ID != "" && p.Role != identity.RoleOperator {
+		// All jobs of a site ask every few seconds, and only operators look for leftovers on other nodes.
+		infos, err = r.cfg.Store.NodesNamed(ctx, rec.AssignedNodes())
+	} else {
+		infos, err = r.cfg.Store.Nodes(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return all[0], nil
+	return r.withGuests(ctx, []store.Cluster{rec}, infos)[0], nil
 }
 
 // Clusters returns all clusters with the current state of their guests.
@@ -62,20 +69,20 @@ func (r *Reader) Clusters(ctx context.Context) ([]*api.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.withGuests(ctx, recs)
+	infos, err := r.cfg.Store.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return r.withGuests(ctx, recs, infos), nil
 }
 
 // withGuests queries each node that has guests of these clusters once.
-func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.Cluster, error) {
+func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*api.NodeInfo) []*api.Cluster {
 	wanted := map[string]bool{}
 	for _, rec := range recs {
 		for _, node := range rec.Assignments {
 			wanted[node] = true
 		}
-	}
-	infos, err := r.cfg.Store.Nodes(ctx)
-	if err != nil {
-		return nil, err
 	}
 	live := r.liveGuests(ctx, infos, wanted)
 	all := make([]*api.Cluster, 0, len(recs))
@@ -116,7 +123,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster) ([]*api.C
 		}
 		all = append(all, out)
 	}
-	return all, nil
+	return all
 }
 
 // guestStatus combines the record of a guest with the report of its node.

@@ -17,6 +17,10 @@ type Job struct {
 	After   uint64    `json:"after,omitempty"` // last epoch of the cluster before the attempt began
 	Ended   time.Time `json:"ended,omitzero"`  // zero while it runs
 
+	Origin string `json:"origin,omitempty"` // the batch system that has chosen ID; empty: unknown
+	Node   string `json:"node,omitempty"`   // from which the attempt has taken the cluster; empty: unknown
+	Fresh  string `json:"fresh,omitempty"`  // ID of the latest job that has asked for a fresh start
+
 	// Void means that no attempt may use the present checkpoints. When the guests are booted afresh, Oldest
 	// takes its place: the epoch from which on checkpoints may be used.
 	Void   bool   `json:"void,omitempty"`
@@ -36,6 +40,11 @@ func (j Job) Runs() bool { return j.ID != "" && j.Ended.IsZero() }
 
 // Is reports whether j is this attempt.
 func (j Job) Is(attempt *api.Job) bool { return j.API().Is(attempt) }
+
+// Of reports whether j is an attempt of a job. An origin that is unknown matches any other.
+func (j Job) Of(job *api.Job, origin string) bool {
+	return j.API().Same(job) && (j.Origin == origin || j.Origin == "" || origin == "")
+}
 
 // JobCluster returns the name of the cluster that a user's jobs know by a key.
 func JobCluster(uid uint32, key string) string { return fmt.Sprintf("job-%d-%s", uid, key) }

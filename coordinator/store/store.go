@@ -16,6 +16,8 @@ package store
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"fermata/protocol/api"
@@ -71,6 +73,11 @@ type Cluster struct {
 	Reliability Reliability
 	Job         Job
 	Completed   Completions
+}
+
+// AssignedNodes returns the nodes in Assignments, each once, sorted by name.
+func (c Cluster) AssignedNodes() []string {
+	return slices.Compact(slices.Sorted(maps.Values(c.Assignments)))
 }
 
 // Kind is the kind of an operation.
@@ -159,6 +166,8 @@ type Store interface {
 	PutNode(ctx context.Context, f Fence, info *api.NodeInfo, ttl time.Duration) error
 	// Nodes returns every node that has ever registered, sorted by name.
 	Nodes(ctx context.Context) ([]*api.NodeInfo, error)
+	// NodesNamed is Nodes for some names. It leaves out unknown ones, and its cost does not depend on the others.
+	NodesNamed(ctx context.Context, names []string) ([]*api.NodeInfo, error)
 	// Node returns one of them.
 	Node(ctx context.Context, name string) (*api.NodeInfo, error)
 	// CordonNode sets Cordon of a node that has registered. An empty reason removes the cordon.

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"regexp"
+	"strings"
 
 	"fermata/protocol/fault"
 )
@@ -18,6 +20,24 @@ func CheckJobWord(what, word string) error {
 	}
 	return nil
 }
+
+var notInJobWord = regexp.MustCompile(`[^a-z0-9]+`)
+
+// JobKey returns the key for a name that a user has chosen, such as that of a job. A name that is no valid key gets
+// a digest, so that Sim_A and sim.a do not continue each other's work.
+func JobKey(name string) string {
+	if jobWord.MatchString(name) || strings.TrimSpace(name) == "" {
+		return name
+	}
+	const readable = 31 // a dash and eight digits follow
+	plain := strings.Trim(notInJobWord.ReplaceAllString(strings.ToLower(name), "-"), "-")
+	plain = strings.TrimRight(plain[:min(len(plain), readable)], "-")
+	sum := sha256.Sum256([]byte(name))
+	return strings.TrimLeft(fmt.Sprintf("%s-%x", plain, sum[:4]), "-")
+}
+
+// StepJob is the step of events whose text is meant for the output of a job.
+const StepJob = "job"
 
 // Text names the job in messages.
 func (j *Job) Text() string { return fmt.Sprintf("job %s of user %d", j.GetId(), j.GetUid()) }

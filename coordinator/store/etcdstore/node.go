@@ -3,6 +3,7 @@ package etcdstore
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -158,12 +159,41 @@ func (s *Store) newest(record *api.NodeInfo) *api.NodeInfo {
 
 // Nodes implements store.Store.
 func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
-	return s.readNodes(ctx, "", clientv3.WithPrefix())
+	return s.readNodes(ctx, []string{""}, clientv3.WithPrefix())
+}
+
+const (
+	// nodesPerRead is how many nodes one transaction names. Each takes three of the 128 operations that etcd allows
+	// by default (--max-txn-ops).
+	nodesPerRead = 40
+	// manyNodes is the number of nodes from which on it is cheaper to read all of them.
+	manyNodes = 8 * nodesPerRead
+)
+
+// NodesNamed implements store.Store.
+func (s *Store) NodesNamed(ctx context.Context, names []string) ([]*api.NodeInfo, error) {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) >= manyNodes {
+		all, err := s.Nodes(ctx)
+		return slices.DeleteFunc(all, func(n *api.NodeInfo) bool {
+			_, wanted := slices.BinarySearch(names, n.GetName())
+			return !wanted
+		}), err
+	}
+	var all []*api.NodeInfo
+	for some := range slices.Chunk(names, nodesPerRead) {
+		found, err := s.readNodes(ctx, some)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, found...)
+	}
+	return all, nil
 }
 
 // Node implements store.Store.
 func (s *Store) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
-	found, err := s.readNodes(ctx, name)
+	found, err := s.readNodes(ctx, []string{name})
 	if err != nil {
 		return nil, err
 	}
@@ -173,27 +203,33 @@ func (s *Store) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
 	return found[0], nil
 }
 
-// readNodes returns the node with a name, or those that the options select.
-func (s *Store) readNodes(ctx context.Context, name string, options ...clientv3.OpOption) ([]*api.NodeInfo, error) {
-	resp, err := s.transact(ctx, nil, clientv3.OpGet(s.keys.node(name), options...),
-		clientv3.OpGet(s.keys.alive(name), options...), clientv3.OpGet(s.keys.cordon(name), options...))
+// readNodes returns the nodes with these names, or those that the options select.
+func (s *Store) readNodes(ctx context.Context, names []string, options ...clientv3.OpOption) ([]*api.NodeInfo, error) {
+	var gets []clientv3.Op
+	for _, name := range names {
+		gets = append(gets, clientv3.OpGet(s.keys.node(name), options...),
+			clientv3.OpGet(s.keys.alive(name), options...), clientv3.OpGet(s.keys.cordon(name), options...))
+	}
+	resp, err := s.transact(ctx, nil, gets...)
 	if err != nil {
 		return nil, s.readError(err, "list nodes")
 	}
-	living := byName(s.keys.living(), resp.Responses[1].GetResponseRange().GetKvs())
-	cordons := byName(s.keys.cordons(), resp.Responses[2].GetResponseRange().GetKvs())
 	var all []*api.NodeInfo
-	for _, kv := range resp.Responses[0].GetResponseRange().GetKvs() {
-		record, err := s.nodes.decode(kv, decodeNode)
-		if err != nil {
-			return nil, err
+	for got := range slices.Chunk(resp.Responses, 3) {
+		living := byName(s.keys.living(), got[1].GetResponseRange().GetKvs())
+		cordons := byName(s.keys.cordons(), got[2].GetResponseRange().GetKvs())
+		for _, kv := range got[0].GetResponseRange().GetKvs() {
+			record, err := s.nodes.decode(kv, decodeNode)
+			if err != nil {
+				return nil, err
+			}
+			info := s.newest(record)
+			info.Alive = living[info.GetName()] != nil
+			if kv := cordons[info.GetName()]; kv != nil {
+				info.Cordon = string(kv.Value)
+			}
+			all = append(all, info)
 		}
-		info := s.newest(record)
-		info.Alive = living[info.GetName()] != nil
-		if kv := cordons[info.GetName()]; kv != nil {
-			info.Cordon = string(kv.Value)
-		}
-		all = append(all, info)
 	}
 	return all, nil
 }

@@ -342,10 +342,21 @@ func (s *Store) PutNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 // Nodes implements store.Store.
 func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 	s.mu.Lock()
+	names := slices.Collect(maps.Keys(s.nodes))
+	s.mu.Unlock()
+	return s.NodesNamed(ctx, names)
+}
+
+// NodesNamed implements store.Store.
+func (s *Store) NodesNamed(ctx context.Context, names []string) ([]*api.NodeInfo, error) {
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []*api.NodeInfo
-	for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
-		n := s.nodes[name]
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		n, known := s.nodes[name]
+		if !known {
+			continue
+		}
 		info := proto.CloneOf(n.info)
 		info.Alive, info.Cordon = s.now().Before(n.expires), s.cordons[name]
 		all = append(all, info)
@@ -355,14 +366,14 @@ func (s *Store) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
 
 // Node implements store.Store.
 func (s *Store) Node(ctx context.Context, name string) (*api.NodeInfo, error) {
-	all, err := s.Nodes(ctx)
+	found, err := s.NodesNamed(ctx, []string{name})
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(all, func(n *api.NodeInfo) bool { return n.GetName() == name }); i >= 0 {
-		return all[i], nil
+	if len(found) == 0 {
+		return nil, store.NotFound("node", name)
 	}
-	return nil, store.NotFound("node", name)
+	return found[0], nil
 }
 
 // ForgetNode implements store.Store.

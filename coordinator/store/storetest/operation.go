@@ -2,6 +2,8 @@ package storetest
 
 import (
 	"errors"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -176,6 +178,20 @@ func nodes(t *testing.T, e Environment) {
 		for _, listed := range got {
 			if alone, err := e.Store.Node(ctx, listed.GetName()); !proto.Equal(alone, listed) {
 				t.Errorf("node %v (%v), but the list has %v", alone, err, listed)
+			}
+		}
+		for _, unknown := range []int{0, 100, 1000} { // a store may read few and many nodes in different ways
+			names := []string{"n2", "n", "n2"}
+			for i := range unknown {
+				names = append(names, "a"+strconv.Itoa(i))
+			}
+			named, err := e.Store.NodesNamed(ctx, names)
+			noError(t, err)
+			others := func(n *api.NodeInfo) bool { return n.GetName() != "n2" }
+			if !slices.EqualFunc(named, slices.DeleteFunc(slices.Clone(got), others), func(a, b *api.NodeInfo) bool {
+				return proto.Equal(a, b)
+			}) {
+				t.Errorf("among %d names, the store finds %v, but the list has %v", len(names), named, got)
 			}
 		}
 		_, err = e.Store.Node(ctx, "n")
