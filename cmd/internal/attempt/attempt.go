@@ -70,6 +70,8 @@ const (
 type Result struct {
 	Outcome Outcome
 	Status  int // of guests that have finished
+	// Interrupted reports whether the batch system has ended the attempt. It then decides whether the job goes on.
+	Interrupted bool
 }
 
 const (
@@ -77,6 +79,8 @@ const (
 	callBudget = 15 * time.Second
 	// askEndEvery is the pause between two questions for the end of the job, which an administrator may move.
 	askEndEvery = time.Minute
+	// askEndSoon replaces that pause, in polls, after the first question without an answer.
+	askEndSoon = 5
 	// hurriedTries bounds the tries of a last checkpoint when the job is being terminated.
 	hurriedTries = 3
 )
@@ -88,7 +92,7 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	a := &attempt{Config: cfg}
 	defer func() { a.leave(ctx, err == nil && result.Outcome == Finished && result.Status == 0) }()
 	if up, err := a.begin(ctx); !up {
-		return Result{Outcome: Paused}, err
+		return Result{Outcome: Paused, Interrupted: a.interrupted}, err
 	}
 	watching, stop := context.WithCancel(ctx)
 	w := newWatcher(cfg, a.cluster)
@@ -102,13 +106,18 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 // attempt is the state of Run. One goroutine uses it.
 type attempt struct {
 	Config
-	cluster string
-	begun   time.Time // when the guests began to run
+	cluster     string
+	begun       time.Time // when the guests began to run
+	interrupted bool      // before that
 
 	end   time.Time     // of the job's time; zero: unknown, or none
 	cost  time.Duration // of the next checkpoint, by the cost model
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
+
+	askAgain   time.Time // for the end
+	unanswered bool      // the latest question for the end has failed
+	trouble    string    // with automatic checkpoints, as last reported to the user
 }
 
 // passing reports whether a call that has failed may succeed later.
@@ -140,6 +149,9 @@ func (a *attempt) stream(ctx context.Context, open func(Conn) (grpc.ServerStream
 		}
 		said := time.Now()
 		result, err = remote.Result(events, func(e *api.Event) {
+			if e.GetStep() == api.StepJob {
+				a.Notice("%s", e.GetText())
+			}
 			if e.GetTotalBytes() > 0 && time.Since(said) > 5*time.Second {
 				said = time.Now()
 				a.Notice("%s on node %s: %d of %d MiB", e.Step, e.Node, e.DoneBytes>>20, e.TotalBytes>>20)
@@ -163,6 +175,7 @@ func (a *attempt) begin(ctx context.Context) (up bool, err error) {
 				interrupt()
 				<-ended
 				a.Notice("the job was interrupted before its guests ran")
+				a.interrupted = w != Walltime
 				return false, nil
 			}
 		case err := <-ended:
@@ -220,8 +233,6 @@ func (a *attempt) bringUp(ctx context.Context) error {
 func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 	a.askEnd(ctx)
 	limit := a.end // preemption may bring the end forward
-	again := time.NewTicker(askEndEvery)
-	defer again.Stop()
 	for warned := false; ; {
 		var alarm <-chan time.Time
 		if !a.end.IsZero() && !warned {
@@ -239,7 +250,7 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 		case c := <-w.seen:
 			a.note(c)
 			continue
-		case <-again.C:
+		case <-time.After(time.Until(a.askAgain)):
 		case <-alarm:
 			if a.askEnd(ctx); a.end.IsZero() || time.Now().Before(a.due()) {
 				continue
@@ -270,17 +281,45 @@ func (a *attempt) askEnd(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, callBudget)
 	defer cancel()
 	end, err := a.End(ctx)
-	if err != nil {
+	pause := askEndEvery
+	switch {
+	case err == nil:
+		a.end = end
+	case !a.unanswered:
 		a.Notice("cannot find out when the job's time is over: %v", err)
-		return
+		pause = min(pause, askEndSoon*a.Poll)
 	}
-	a.end = end
+	a.askAgain, a.unanswered = time.Now().Add(pause), err != nil
 }
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first = cmp.Or(a.first, c)
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
+	s := c.GetSchedule()
+	switch {
+	case s.GetReason() == a.trouble:
+	case s.GetReason() == "":
+		a.Notice("the problem with checkpoints is over")
+	case s.GetFailures() > 0:
+		a.Notice("automatic checkpoints fail (%d in a row), so recent work is not saved: %s", s.GetFailures(), s.GetReason())
+	default:
+		a.Notice("%s", s.GetReason())
+	}
+	a.trouble = s.GetReason()
+}
+
+// look notes the present state of the cluster, if a coordinator answers at once.
+func (a *attempt) look(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_ = a.call(ctx, func(conn Conn) error { // the earlier looks remain
+		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: a.cluster})
+		if len(c.GetGuests()) > 0 {
+			a.note(c)
+		}
+		return err
+	})
 }
 
 // save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
@@ -315,6 +354,7 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	})
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
+		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
 		return
 	}
 	a.saved = true
@@ -342,12 +382,15 @@ func (a *attempt) paused(why Warning, w *watcher) Result {
 	if why == Walltime && !a.saved {
 		return Result{Outcome: Stuck}
 	}
-	return Result{Outcome: Paused}
+	return Result{Outcome: Paused, Interrupted: why != Walltime}
 }
 
 // leave gives the cluster back. If that fails, the nodes end the guests when the job ends.
 func (a *attempt) leave(ctx context.Context, finished bool) {
 	budget := callBudget
+	if finished { // otherwise the next job with this key would continue work that is done
+		budget = max(budget, a.Patience)
+	}
 	if left := time.Until(a.end); left > 0 {
 		budget = min(budget, left/2) // the job may still have to requeue itself
 	}
@@ -363,5 +406,8 @@ func (a *attempt) leave(ctx context.Context, finished bool) {
 	})
 	if err = cmp.Or(last, err); err != nil && a.cluster != "" {
 		a.Notice("cannot stop the guests, so they end with the job: %v", err)
+		if finished {
+			a.Notice("the checkpoints of the finished work remain; give the next job with this key --fresh")
+		}
 	}
 }

@@ -1,11 +1,9 @@
 package attempt
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -29,17 +27,36 @@ type watcher struct {
 	ended chan ending       // gets the first ending
 
 	writing sync.Mutex // serialises writes to Console
+
+	mu     sync.Mutex
+	told   bool // a guest has printed its status; guarded by mu
+	status int  // the first status other than 0; guarded by mu
 }
 
 func newWatcher(cfg Config, cluster string) *watcher {
 	return &watcher{Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1)}
 }
 
-// lastWords is how long consoles are still copied after the guests have ended.
+// lastWords is how long consoles are still copied after a guest has printed its status.
 const lastWords = 300 * time.Millisecond
 
-func (w *watcher) end(ctx context.Context, e ending) {
-	_ = wait.For(ctx, lastWords) // if ctx ends, nobody waits for the ending
+// tell notes the status that a guest has printed, and ends the attempt soon.
+func (w *watcher) tell(status int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.told {
+		time.AfterFunc(lastWords, func() { w.end(ending{}) })
+	}
+	w.told, w.status = true, cmp.Or(w.status, status)
+}
+
+// end reports an ending, unless one has been reported. A status that a guest has printed replaces it.
+func (w *watcher) end(e ending) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.told {
+		e = ending{status: w.status}
+	}
 	select {
 	case w.ended <- e:
 	default:
@@ -58,14 +75,19 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		switch {
 		case ctx.Err() != nil:
-		case !passing(err):
-			w.end(ctx, ending{err: err})
+		case !passing(err) && !unreadable(err):
+			w.end(ending{err: err})
 		case failed == nil:
 			w.Notice("cannot look at the cluster; its guests keep running: %v", err)
 		}
 		failed = err
 		return false, nil
 	})
+}
+
+// unreadable reports whether the coordinator cannot decode the cluster's record. The next leader may.
+func unreadable(err error) bool {
+	return fault.ClassOf(err) == fault.Corrupt || fault.ClassOf(err) == fault.Mismatch
 }
 
 // watchOn looks at the cluster until that fails, and calls answered after each look.
@@ -81,7 +103,9 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 		if err != nil {
 			return false, err
 		}
-		answered()
+		if len(c.GetGuests()) == 0 { // every specification has one
+			return false, fault.New(fault.Unavailable, "the coordinator lists no guests: %s", c.GetReason())
+		}
 		select {
 		case w.seen <- c:
 		default:
@@ -90,11 +114,18 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 			if consoles[g.Name] == nil {
 				consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
 			}
-			consoles[g.Name].keepCopying(ctx, conn, g.GetEpoch(), &copying)
+			consoles[g.Name].keepCopying(ctx, conn, g, &copying)
 		}
 		if e, ended := endingOf(c); ended {
-			w.end(ctx, e)
+			// A guest may have printed a status just before it powered off.
+			for _, g := range c.GetGuests() {
+				if err := consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {
+					return false, err
+				}
+			}
+			w.end(e)
 		}
+		answered()
 		return false, nil
 	})
 }
@@ -118,85 +149,4 @@ func endingOf(c *api.Cluster) (ending, bool) {
 		return ending{err: fault.New(fault.Aborted, "guest %s has failed: %s", g.GetName(), g.GetReason())}, true
 	}
 	return ending{}, !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return !off(g) })
-}
-
-// console copies the console of one guest.
-type console struct {
-	*watcher
-	guest    string
-	labelled bool // lines begin with the guest's name
-
-	stop   context.CancelFunc // ends the goroutine that copies
-	done   chan struct{}      // closed when it has ended; nil before the first
-	epoch  uint64             // of the guest's incarnation; the rest belongs to that goroutine while it runs
-	offset uint64
-	line   []byte // incomplete
-}
-
-// keepCopying makes sure that a goroutine copies the console of the incarnation that began in epoch.
-func (c *console) keepCopying(ctx context.Context, conn Conn, epoch uint64, copying *sync.WaitGroup) {
-	if epoch == 0 { // the guest's node has not answered
-		return
-	}
-	if c.done != nil {
-		if epoch != c.epoch {
-			c.stop()
-			<-c.done
-		}
-		select {
-		case <-c.done:
-		default:
-			return
-		}
-	}
-	if epoch != c.epoch {
-		c.epoch, c.offset, c.line = epoch, 0, nil
-	}
-	ctx, stop := context.WithCancel(ctx)
-	done := make(chan struct{})
-	c.stop, c.done = stop, done
-	copying.Go(func() {
-		defer close(done)
-		defer stop()
-		stream, err := conn.Console(ctx, &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: true})
-		for err == nil { // after an error, the next look begins again
-			var chunk *api.ConsoleChunk
-			if chunk, err = stream.Recv(); err == nil {
-				c.offset = chunk.GetOffset() + uint64(len(chunk.GetData()))
-				c.add(ctx, chunk.GetData())
-			}
-		}
-	})
-}
-
-// maxLine is the length at which a line is broken, in bytes.
-const maxLine = 64 << 10
-
-// exitLine matches the line with which a guest ends its job.
-var exitLine = regexp.MustCompile(`^fermata-exit ([0-9]{1,3})$`)
-
-func (c *console) add(ctx context.Context, data []byte) {
-	for part := range bytes.Lines(data) {
-		if c.line = append(c.line, part...); !bytes.HasSuffix(part, []byte("\n")) && len(c.line) < maxLine {
-			return
-		}
-		line := bytes.TrimRight(c.line, "\r\n")
-		if m := exitLine.FindSubmatch(line); m != nil {
-			status, _ := strconv.Atoi(string(m[1])) // digits
-			c.end(ctx, ending{status: min(status, 255)})
-		} else {
-			c.write(line)
-		}
-		c.line = c.line[:0]
-	}
-}
-
-func (c *console) write(line []byte) {
-	var label string
-	if c.labelled {
-		label = c.guest + ": "
-	}
-	c.writing.Lock()
-	defer c.writing.Unlock()
-	_, _ = c.Console.Write(slices.Concat([]byte(label), line, []byte("\n"))) // a full disk must not end the job
 }

@@ -1,0 +1,154 @@
+package attempt
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// maxLine is the length at which a line is broken, in bytes.
+const maxLine = 64 << 10
+
+// console copies the console of one guest.
+type console struct {
+	*watcher
+	guest    string
+	labelled bool // lines begin with the guest's name
+
+	stop  context.CancelFunc // ends the goroutine that copies
+	done  chan struct{}      // closed when it has ended; nil before the first
+	epoch uint64             // of the guest's incarnation; the rest belongs to that goroutine while it runs
+
+	offset   uint64
+	line     []byte // incomplete
+	exits    exitFinder
+	complete bool // the guest has ended, and all its output has been copied
+}
+
+// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation.
+func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) {
+	epoch := g.GetEpoch()
+	if epoch == 0 { // the guest's node has not answered
+		return
+	}
+	if c.done != nil {
+		if epoch != c.epoch {
+			c.stop()
+			<-c.done
+		}
+		select {
+		case <-c.done:
+		default:
+			return
+		}
+	}
+	if epoch != c.epoch {
+		c.epoch, c.offset, c.line, c.exits, c.complete = epoch, 0, nil, exitFinder{}, false
+	}
+	if c.complete {
+		return
+	}
+	ctx, stop := context.WithCancel(ctx)
+	done, dead := make(chan struct{}), g.GetState() == api.GuestState_GUEST_STATE_DEAD
+	c.stop, c.done = stop, done
+	copying.Go(func() {
+		defer close(done)
+		defer stop()
+		// After an error, the next look begins again.
+		if err := c.copy(ctx, conn, true); dead && !cutShort(err) && ctx.Err() == nil {
+			c.flush()
+		}
+	})
+}
+
+// finish copies what is left of the console. On error some output may be missing, and another call may get it.
+func (c *console) finish(ctx context.Context, conn Conn) error {
+	if c.done == nil {
+		return nil
+	}
+	c.stop()
+	<-c.done
+	if c.complete {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callBudget)
+	defer cancel()
+	if err := c.copy(ctx, conn, false); cutShort(err) || ctx.Err() != nil {
+		return fault.Wrap(fault.Unavailable, errors.Join(err, ctx.Err()), "read the last output of guest %s", c.guest)
+	}
+	c.flush()
+	return nil
+}
+
+// cutShort reports whether a console could not be read to its end because of the way to its node. Other errors say
+// that the node has no console of that guest, for example because it was off already when the attempt began.
+func cutShort(err error) bool {
+	passes := []fault.Class{fault.Unavailable, fault.Unknown, fault.Deadline, fault.Aborted, fault.Stale, fault.Denied}
+	return err != nil && slices.Contains(passes, fault.ClassOf(err))
+}
+
+// copy copies the console from offset on, until it ends.
+func (c *console) copy(ctx context.Context, conn Conn, follow bool) error {
+	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
+	stream, err := conn.Console(ctx, req)
+	for err == nil {
+		var chunk *api.ConsoleChunk
+		if chunk, err = stream.Recv(); len(chunk.GetData()) > 0 {
+			c.offset = chunk.GetOffset() + uint64(len(chunk.GetData()))
+			c.add(chunk.GetData())
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+func (c *console) add(data []byte) {
+	for part := range bytes.Lines(data) {
+		if c.line = append(c.line, part...); !bytes.HasSuffix(part, []byte("\n")) && len(c.line) < maxLine {
+			return
+		}
+		c.endLine()
+	}
+}
+
+// flush handles the output of a guest that has ended in the middle of a line.
+func (c *console) flush() {
+	if len(c.line) > 0 {
+		c.endLine()
+	}
+	if status, found := c.exits.scan(""); found {
+		c.tell(status)
+	}
+	c.complete = true
+}
+
+// endLine copies a line, unless it is nothing but the guest's status.
+func (c *console) endLine() {
+	line := string(bytes.TrimRight(c.line, "\r\n"))
+	c.line = c.line[:0]
+	status, found := c.exits.scan(line)
+	if !found || line != fmt.Sprint(exitWord, status) {
+		c.write(line)
+	}
+	if found {
+		c.tell(status)
+	}
+}
+
+func (c *console) write(line string) {
+	if c.labelled {
+		line = c.guest + ": " + line
+	}
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	_, _ = io.WriteString(c.Console, line+"\n") // a full disk must not end the job
+}
