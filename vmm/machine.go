@@ -1,13 +1,3 @@
-// Package vmm defines what the rest of Fermata expects of a virtual machine
-// monitor: the Machine interface, small interfaces for optional features, and
-// the errors that every driver returns. It starts nothing itself.
-//
-// A Machine is one guest of a cluster. Its RAM is a shared file, or memory of its
-// process that the caller can open, so a checkpoint reads guest memory directly. Only the
-// device state comes from the monitor.
-//
-// The only driver is vmm/qemu. Every driver, and the fake in vmm/vmmtest, must
-// pass the contract tests of vmm/vmmtest.
 package vmm
 
 import (

@@ -31,7 +31,8 @@ const (
 //
 // For spec.Auto it is √(2·cost·MTBF). With this interval, the time spent on checkpoints and the
 // work lost in failures are together the smallest (J. W. Young, 1974). The higher terms of J. T.
-// Daly (2006) do not matter here, because failures are much rarer than checkpoints.
+// Daly (2006) do not matter here, because failures are much rarer than checkpoints. The cost is more
+// than the pause, because storing takes processors and storage from the guests.
 func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 	if s.Every != spec.Auto {
 		return time.Duration(s.Every)

@@ -14,7 +14,8 @@ import (
 // but Belongs, Fence and Orders.
 //
 // Calls identify guests and NICs by name instead of by object. They therefore also work with a
-// fabric that another agent has used before, or that has replaced one that was lost.
+// fabric that another agent has used before, or that has replaced one that was lost. One call covers
+// all NICs of a guest, so that a paused guest waits for only one round trip.
 type Plane interface {
 	// Incarnation identifies this run of the fabric. A new run has no state of the previous one.
 	// A handover continues the run.

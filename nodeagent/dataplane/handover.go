@@ -20,7 +20,8 @@ import (
 // In a handover, the data plane freezes its fabric, writes its state to a file in memory and
 // executes the agent's binary. The successor inherits that file and all descriptors that the state
 // names. It is the same process, so the two never run at the same time, and no state is resumed
-// twice. The agent only asks for the handover, and may die at any time.
+// twice. The agent only asks for the handover, and may die at any time. The connections of links
+// are closed, because the state of TLS cannot be exported and links survive a reset without loss.
 
 // stateEnv is the environment variable that holds the descriptor of the state's file.
 const stateEnv = "FERMATA_DATA_PLANE_STATE"

@@ -27,7 +27,8 @@ import (
 //	+--------+--------+-------------+--------------+
 //
 // A connection carries one request and its reply at a time. Descriptors are sent as SCM_RIGHTS
-// with the first byte of a request. The first request on a connection is hello.
+// with the first byte of a request. The first request on a connection is hello. gRPC would not do,
+// because it cannot carry descriptors.
 const (
 	messageHeader = 8
 	// maxJSON bounds a message without its frames. A thousand peers with a dozen cards

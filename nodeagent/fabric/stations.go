@@ -46,7 +46,8 @@ func (s station) room() int {
 // router, those of machines inside it), and these addresses may move. The number of addresses
 // learnt behind one station is bounded: a new one evicts the one that was silent for longest.
 // A station that invents addresses thus evicts only its own. Frames for an evicted address
-// are flooded.
+// are flooded. A frame that claims a bound address elsewhere is still delivered, because bonded
+// NICs share an address.
 //
 // Concurrency: guarded by network.mu.
 type stations struct {

@@ -60,7 +60,7 @@ func (r Rules) checkSocket(path string) error {
 
 // find returns a descriptor that only refers to the file (O_PATH), if the rules allow it. Opening
 // such a descriptor has no side effects on devices and does not block on pipes. find follows
-// symbolic links and checks their target.
+// symbolic links and checks their target; RESOLVE_BENEATH would refuse every absolute link.
 func (r Rules) find(path string) (*os.File, error) {
 	fd, err := vfs.OpenFD(path, unix.O_PATH)
 	if err != nil {

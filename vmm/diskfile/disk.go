@@ -1,5 +1,8 @@
 // Package diskfile reads and writes disk images without QEMU: raw files, block devices, and qcow2
 // files with their backing files. Offsets are those of the disk that a guest sees.
+//
+// Unlike qemu-nbd, it works on machines without QEMU, and it notices a truncated file, for which QEMU
+// returns zeros.
 package diskfile
 
 import (

@@ -8,6 +8,9 @@
 //
 // The package only reports faults. The caller decides what to do about them.
 //
+// It does not use UFFD_FEATURE_WP_ASYNC to track writes between checkpoints. A region can have only
+// one userfaultfd, so writes could be missed while one is exchanged for the other.
+//
 // Lock order: FD.mu is the only lock that ioctls need; they hold it for reading.
 package uffd
 

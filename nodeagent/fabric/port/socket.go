@@ -31,6 +31,9 @@ const (
 // (-netdev dgram,local.type=fd) and the switch both get the guest end. Both ends are
 // close-on-exec.
 //
+// Unlike a socket with a path, a pair has no limit on queued frames (max_dgram_qlen), lets the
+// switch read unread frames back, and survives in QEMU.
+//
 // To Go, both are blocking descriptors, so that they stay out of the runtime's poller; see
 // watch.
 func NewPair() (fabricEnd, guestEnd *os.File, err error) {

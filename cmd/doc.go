@@ -1,0 +1,32 @@
+// Package cmd has no code. Below it are the programs: fermata, the one binary of operators and
+// daemons, and fermata-guest, which runs inside a guest. Their code is in cmd/internal.
+//
+// The commands, by what they work on:
+//
+//	cluster     clusters, checkpoints and nodes, through the coordinator
+//	repo        a repository, without a coordinator
+//	batch       batch jobs: hooks and job scripts
+//	machine     this machine and its certificates
+//	setup       the first configuration of a machine
+//	daemon      the agent with its helper processes, the coordinator, and the lab
+//
+// The work behind them:
+//
+//	attempt     the course of one attempt of a job, for any batch system
+//	slurm       all that Fermata knows about Slurm
+//	doctor      the checks of a machine
+//	lab         a complete installation on one machine
+//	saveddisk   a disk of a checkpoint, as its guest saw it
+//	config      the daemons' configuration files
+//
+// What all commands share:
+//
+//	app         signals, the printed error and the exit status
+//	verb        arguments, flags and help
+//	remote      the connection to the leading coordinator
+//	view        the results that commands print
+//	render      tables, JSON and YAML
+//	progress    progress of long operations
+//
+// For tests, operatortest is a fake coordinator, and house checks the rules of the source tree.
+package cmd

@@ -1,0 +1,12 @@
+// Package experiments has no code. Below it are the proofs and measurements that README.md lists,
+// their kept results in the directory results, and these packages that support them:
+//
+//	guests      guests that check themselves, and their build
+//	labrun      runs a lab as an operator would
+//	slurmsite   runs a real Slurm beside a lab
+//	peer        takes checkpoints with QEMU's own means, for comparison
+//	deb         unpacks Debian packages without installing them
+//	qemunewer   downloads a newer QEMU
+//	result      the format of results, and their statistics
+//	figures     writes the figures in the documents from the kept results
+package experiments
