@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 
 	"fermata/protocol/address"
 )
@@ -46,6 +47,10 @@ func listen(addr string) (net.Listener, error) {
 	path, isUnix := address.Unix(addr)
 	if !isUnix {
 		return net.Listen("tcp", addr)
+	}
+	// /run is empty after a boot.
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, err
 	}
 	if err := address.RemoveStaleSocket(path); err != nil {
 		return nil, err
