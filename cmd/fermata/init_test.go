@@ -55,8 +55,8 @@ func (m machineDir) confine(t *testing.T, files ...string) {
 	}
 }
 
-// start runs a daemon until the test ends.
-func (m machineDir) start(t *testing.T, daemon string) {
+// start runs a daemon until the test ends. By then, its log must contain the text logs.
+func (m machineDir) start(t *testing.T, daemon, logs string) {
 	t.Helper()
 	var log bytes.Buffer
 	cmd := exec.Command(os.Args[0], daemon, "--config", m.file(daemon+".yaml"))
@@ -69,7 +69,7 @@ func (m machineDir) start(t *testing.T, daemon string) {
 		if daemon == "agent" {
 			err = errors.Join(err, nodeagent.EndHelpers(context.Background(), m.file("state")))
 		}
-		if err != nil || t.Failed() {
+		if err != nil || t.Failed() || !strings.Contains(log.String(), logs) {
 			t.Errorf("%s of %s: %v\n%s", daemon, m, err, &log)
 		}
 	})
@@ -105,14 +105,17 @@ func TestInit_MakesAnInstallationThatRuns(t *testing.T) {
 	}
 	head.confine(t, "coordinator.yaml", "agent.yaml")
 	node.confine(t, "agent.yaml")
-	head.start(t, "coordinator")
-	head.start(t, "agent")
-	node.start(t, "agent")
+	head.edit(t, "coordinator.yaml", "listen: [", "listen: [unix:"+head.file("run/new/c.sock")+", ")
+	head.start(t, "coordinator", "")
+	head.start(t, "agent", "")
+	node.edit(t, "agent.yaml", "cgroup:", "memory_mib: 999999999\ncgroup:")
+	node.start(t, "agent", "memory_mib is 999999999, but this machine has")
 
 	t.Setenv("FERMATA_CERTS", string(head))
 	waittest.Until(t, time.Minute, "both nodes are alive", func() bool {
 		return strings.Count(fermata(t, nil, "node", "list", "--coordinator", subnet+"1:7410").stdout, " alive ") == 2
 	})
+	checkBesideDaemons(t, head, subnet)
 }
 
 func TestRepoCreate_NamesTheCause(t *testing.T) {

@@ -31,13 +31,33 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 	if err != nil {
 		return coordinator.Config{}, err
 	}
+	cfg, err := coordinatorSettings(f, log)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Repository.Key = key
+	if cfg.Etcd, err = externalEtcd(f); err != nil {
+		return cfg, err
+	}
+	if !f.Plaintext {
+		if cfg.Identity, err = daemonIdentity(identity.RoleCoordinator, "NAME", f.Certificate, f.Key, f.CA); err != nil {
+			return cfg, err
+		}
+	}
+	cfg.Etcd.Embedded = embeddedEtcd(f, cfg.Identity, log)
+	return cfg, nil
+}
+
+// coordinatorSettings converts the settings of f that name no file to read.
+func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Config, error) {
 	cfg := coordinator.Config{
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
-		Repository: repository.Config{Dir: f.Repository.Dir, Key: key},
+		Repository: repository.Config{Dir: f.Repository.Dir},
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 	}
 	cfg.Verify.Every, cfg.FenceCommand = f.Verify.Every, site.Command(f.Fence)
 	if part := f.Verify.Part; part != "" {
+		var err error
 		parts, isPart := strings.CutPrefix(part, "1/")
 		if cfg.Verify.Parts, err = strconv.Atoi(parts); err != nil || !isPart || cfg.Verify.Parts < 1 {
 			return cfg, fault.New(fault.Invalid, "verify: part: %q, want a fraction such as 1/7", part)
@@ -53,20 +73,15 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 		log.Warn("the key timeouts.describe is now called timeouts.status")
 		cfg.Timeouts.Status = *former
 	}
-	if cfg.Etcd, err = externalEtcd(f); err != nil {
-		return cfg, err
-	}
-	if !f.Plaintext {
-		id, err := daemonIdentity(identity.RoleCoordinator, "NAME", f.Certificate, f.Key, f.CA)
-		if err != nil {
-			return cfg, err
-		}
-		cfg.Identity = id
-	}
-	if f.Etcd.Embedded != "" {
-		cfg.Etcd.Embedded = &etcdembed.Config{Dir: f.Etcd.Embedded, Identity: cfg.Identity, Logger: log.Named("etcd")}
-	}
 	return cfg, nil
+}
+
+// embeddedEtcd returns the configuration of the embedded etcd, or nil if f has none.
+func embeddedEtcd(f config.Coordinator, id *identity.Identity, log hclog.Logger) *etcdembed.Config {
+	if f.Etcd.Embedded == "" {
+		return nil
+	}
+	return &etcdembed.Config{Dir: f.Etcd.Embedded, Identity: id, Logger: log.Named("etcd")}
 }
 
 // externalEtcd converts the settings for an external etcd, and reads the files that they name.

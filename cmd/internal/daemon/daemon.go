@@ -19,8 +19,8 @@ import (
 // Commands returns the commands of this package.
 func Commands(env *app.Env) []*cobra.Command {
 	return []*cobra.Command{
-		newAgentCommand(env),
-		newCoordinatorCommand(env),
+		checkable(env, newAgentCommand(env), CheckAgent),
+		checkable(env, newCoordinatorCommand(env), CheckCoordinator),
 		newLabCommand(env),
 		outlivesAgent(newWatchdogCommand(env)),
 		outlivesAgent(newDataPlaneCommand()),

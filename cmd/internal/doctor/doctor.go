@@ -42,6 +42,14 @@ type Report struct {
 	Checks []Check `json:"checks"`
 }
 
+// NewReport returns the report of these checks on this machine.
+func NewReport(checks []Check) Report {
+	r := Report{Checks: checks}
+	r.Host, _ = os.Hostname() // only informative, so an error does not matter
+	r.OK = len(r.Failed()) == 0
+	return r
+}
+
 // Failed lists the required checks that failed.
 func (r Report) Failed() []string {
 	var names []string
