@@ -1,29 +1,3 @@
-// Package coordinator serves operators and agents. It keeps the record of the clusters,
-// decides where guests run, drives checkpoint rounds and restarts, and writes the outcome
-// records in the repository.
-//
-// Several coordinators may run. They elect one leader in etcd, and only the leader serves
-// requests that change something. Every write to the store and every call to an agent
-// carries its fencing token, so a coordinator that was deposed without noticing cannot
-// change anything. The store holds the state that must survive a coordinator. A restart
-// needs nothing but the repository.
-//
-// A Coordinator is the process: it listens, takes part in the election, and wires the
-// packages below together. A term (package term) is the time during which it leads. During
-// a term, package operation changes clusters, package keeper checkpoints and recovers them
-// without a command, package inventory keeps track of the nodes, and package history records
-// what happens. Package status answers queries on every coordinator, and package archive gives
-// access to the repository. Decisions are made by pure code: round.Lead in protocol/round, and
-// the packages spec, placement, schedule and recovery. The packages deploy and rounds call the nodes.
-//
-// Invariants:
-//
-//  1. A cluster has at most one operation at a time.
-//  2. No checkpoint of a cluster is deleted while one is taken, restored or verified.
-//  3. An operation is recorded in the store before it makes its first call, and is
-//     removed in the same transaction that records the resulting state.
-//
-// No lock is held across a call that can block, or while another lock is held.
 package coordinator
 
 import (
