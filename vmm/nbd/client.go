@@ -14,6 +14,8 @@ import (
 	"io"
 	"math"
 	"net"
+	"sync/atomic"
+	"time"
 
 	"fermata/imageio/extent"
 	"fermata/protocol/wait"
@@ -28,6 +30,9 @@ const (
 	commandBlockStatus = 7
 
 	flagDF = 1 << 2 // don't fragment
+
+	// farewellTime bounds the write of the last request, for which an idle socket has room.
+	farewellTime = 100 * time.Millisecond
 
 	// readBytes is how much one request reads at most, at a multiple of that. QEMU 7.0 to 7.2 reads
 	// a snapshot wrongly if the guest has overwritten the first of the clusters in a request, but
@@ -57,6 +62,9 @@ type Client struct {
 	size    int64
 	context uint32 // the server's number for the metadata context
 	cookie  uint64 // of the last request
+
+	readFlags uint16      // flagDF if the server knows it
+	idle      atomic.Bool // the server has answered all requests
 }
 
 // New completes the handshake with the server on conn and selects an export. metadata is the name
@@ -67,11 +75,17 @@ func New(ctx context.Context, conn net.Conn, export, metadata string) (*Client, 
 	if err := wait.ForIO(ctx, conn.SetDeadline, func() error { return c.greet(export, metadata) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("connect to NBD export %s: %w", export, err), conn.Close())
 	}
+	c.idle.Store(true)
 	return c, nil
 }
 
-// Close ends the connection.
-func (c *Client) Close() error { return c.conn.Close() }
+// Close ends the connection. It tells the server first, unless a request is in flight.
+func (c *Client) Close() error {
+	if c.idle.Swap(false) && c.conn.SetDeadline(time.Now().Add(farewellTime)) == nil {
+		_, _ = c.conn.Write(encodeRequest(nil, commandDisconnect, 0, 0, 0, 0)) // the server may have gone
+	}
+	return c.conn.Close()
+}
 
 // Size returns the size of the export in bytes.
 func (c *Client) Size() int64 { return c.size }
@@ -90,7 +104,9 @@ func (c *Client) Trim(ctx context.Context, off int64, length uint32) error {
 // exchange runs requests and their replies until ctx ends. The end of the connection is
 // io.ErrUnexpectedEOF, so that nobody takes it for the end of the export.
 func (c *Client) exchange(ctx context.Context, requests func() error) error {
+	c.idle.Store(false)
 	err := wait.ForIO(ctx, c.conn.SetDeadline, requests)
+	c.idle.Store(err == nil)
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
@@ -151,11 +167,7 @@ func (c *Client) ReadAt(ctx context.Context, p []byte, off int64) (n int, err er
 // read reads p with several requests at a time. After an error of the server, it sends no more, but
 // still reads all replies.
 func (c *Client) read(p []byte, off int64) (failure error) {
-	var pieces [maxRequests]struct {
-		cookie uint64 // 0: none
-		p      []byte
-		off    int64
-	}
+	var pieces [maxRequests]piece
 	for flying := 0; ; {
 		var out []byte
 		for i := range pieces {
@@ -165,8 +177,8 @@ func (c *Client) read(p []byte, off int64) (failure error) {
 			n := min(len(p), int(readBytes-off%readBytes))
 			// Asked for one piece, QEMU does not check the export for holes first. It would close the
 			// connection if it could not read after that.
-			out = c.appendRequest(out, commandRead, flagDF, off, uint32(n))
-			pieces[i].cookie, pieces[i].p, pieces[i].off = c.cookie, p[:n], off
+			out = c.appendRequest(out, commandRead, c.readFlags, off, uint32(n))
+			pieces[i] = piece{cookie: c.cookie, p: p[:n], off: off}
 			p, off = p[n:], off+int64(n)
 			flying++
 		}
@@ -189,31 +201,58 @@ func (c *Client) read(p []byte, off int64) (failure error) {
 		if i == len(pieces) {
 			return fmt.Errorf("%w: a reply to request %d, which is not in flight", ErrProtocol, r.cookie)
 		}
-		if r.failure != nil {
-			failure = r.failure
-		} else if err := c.readData(r, pieces[i].p, pieces[i].off); err != nil {
+		if err := c.readData(r, &pieces[i]); err != nil {
 			return err
 		}
+		if r.failure != nil {
+			failure = r.failure
+		}
 		if r.last {
+			if failure == nil && pieces[i].filled.Bytes() != int64(len(pieces[i].p)) {
+				return fmt.Errorf("%w: it has not sent all data at %d", ErrProtocol, pieces[i].off)
+			}
 			pieces[i].cookie = 0
 			flying--
 		}
 	}
 }
 
-// readData reads the data of a chunk, which must be all of p.
-func (c *Client) readData(r chunk, p []byte, off int64) error {
-	if r.kind != chunkData || r.size != uint32(8+len(p)) || !r.last {
+// piece is the part of a read that one request asks for.
+type piece struct {
+	cookie uint64 // 0: none
+	p      []byte
+	off    int64
+	filled extent.Set // the parts of p that have arrived
+}
+
+// readData reads the content of a chunk into its piece. A server may split its answer into data and holes.
+func (c *Client) readData(r chunk, into *piece) error {
+	var head [12]byte // offset, and the length of a hole
+	known := head[:8]
+	switch {
+	case r.size == 0:
+		return nil
+	case r.kind == chunkHole && int(r.size) == len(head):
+		known = head[:]
+	case r.kind != chunkData || r.size <= 8:
 		return fmt.Errorf("%w: unknown chunk %d of %d bytes in the answer to a read", ErrProtocol, r.kind, r.size)
 	}
-	var at [8]byte
-	if _, err := io.ReadFull(c.in, at[:]); err != nil {
+	if _, err := io.ReadFull(c.in, known); err != nil {
 		return err
 	}
-	if at := binary.BigEndian.Uint64(at[:]); at != uint64(off) {
-		return fmt.Errorf("%w: it read at %d, want %d", ErrProtocol, at, off)
+	at, n := binary.BigEndian.Uint64(head[:])-uint64(into.off), uint64(r.size-8)
+	if r.kind == chunkHole {
+		n = uint64(binary.BigEndian.Uint32(head[8:]))
 	}
-	_, err := io.ReadFull(c.in, p)
+	if room := uint64(len(into.p)); at > room || n > room-at {
+		return fmt.Errorf("%w: it has sent data outside of the %d bytes at %d", ErrProtocol, room, into.off)
+	}
+	into.filled.Add(extent.Extent{Off: int64(at), Len: int64(n)})
+	if r.kind == chunkHole {
+		clear(into.p[at:][:n])
+		return nil
+	}
+	_, err := io.ReadFull(c.in, into.p[at:][:n])
 	return err
 }
 

@@ -86,6 +86,9 @@ func (c *Client) choose(export string) error {
 			return nil
 		}
 		flushes = be.Uint16(data[10:])&transmissionFlagsFlush != 0
+		if be.Uint16(data[10:])&transmissionFlagsDF != 0 {
+			c.readFlags = flagDF
+		}
 		return c.setSize(be.Uint64(data[2:]))
 	})
 	if err == nil && !flushes {

@@ -47,8 +47,8 @@ func (c *session) negotiate() error {
 		return err
 	}
 	flags := be.Uint32(head[:])
-	if flags&^flagNoZeroes != flagFixedNewstyle {
-		return fmt.Errorf("NBD client has flags %#x, want the fixed newstyle handshake", flags)
+	if flags&^(flagNoZeroes|flagFixedNewstyle) != 0 {
+		return fmt.Errorf("NBD client has the unknown flags %#x", flags)
 	}
 	for c.export == nil {
 		if _, err := io.ReadFull(c.in, head[:]); err != nil {

@@ -16,18 +16,23 @@ const (
 	flagDone = 1 << 0 // last chunk
 
 	chunkData    = 1
+	chunkHole    = 2
 	chunkStatus  = 5
 	chunkIsError = 1 << 15
 )
 
 // appendRequest appends a request to b. Its cookie is the number of requests so far.
 func (c *Client) appendRequest(b []byte, command, flags uint16, off int64, length uint32) []byte {
-	be := binary.BigEndian
 	c.cookie++
+	return encodeRequest(b, command, flags, c.cookie, off, length)
+}
+
+func encodeRequest(b []byte, command, flags uint16, cookie uint64, off int64, length uint32) []byte {
+	be := binary.BigEndian
 	b = be.AppendUint32(b, magicRequest)
 	b = be.AppendUint16(b, flags)
 	b = be.AppendUint16(b, command)
-	b = be.AppendUint64(b, c.cookie)
+	b = be.AppendUint64(b, cookie)
 	b = be.AppendUint64(b, uint64(off))
 	return be.AppendUint32(b, length)
 }
