@@ -37,23 +37,41 @@ const (
 // VIRTIO_NET_F_GUEST_ANNOUNCE is hidden from the loading code.
 func withoutAnnouncements(stream []byte) ([]byte, error) {
 	out := slices.Clone(stream)
+	err := eachCard(out, func(features []byte) {
+		binary.BigEndian.PutUint32(features, binary.BigEndian.Uint32(features)&^featureGuestAnnounce)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", vmm.ErrUnsupported, err)
+	}
+	return out, nil
+}
+
+// checkCards refuses a stream that withoutAnnouncements would refuse at a restore.
+func checkCards(stream []byte) error {
+	if err := eachCard(stream, func([]byte) {}); err != nil {
+		return fmt.Errorf("%w: %w, so it could not be restored; use a virtio-net-pci card", vmm.ErrUnsavable, err)
+	}
+	return nil
+}
+
+// eachCard calls f with the lower 32 guest feature bits of each virtio-net card in the stream.
+func eachCard(stream []byte, f func(features []byte)) error {
 	for from := 0; ; {
-		i := bytes.Index(out[from:], []byte(virtioNet))
+		i := bytes.Index(stream[from:], []byte(virtioNet))
 		if i < 0 {
-			return out, nil
+			return nil
 		}
 		end := from + i + len(virtioNet)
 		from = end
-		name, ok := sectionName(out, end)
+		name, ok := sectionName(stream, end)
 		if !ok {
 			continue // the bytes are not the name of a section
 		}
-		at, err := guestFeatures(out[min(end+8, len(out)):]) // the state follows instance and version
+		at, err := guestFeatures(stream[min(end+8, len(stream)):]) // the state follows instance and version
 		if err != nil {
-			return nil, fmt.Errorf("%w: state of card %s: %w", vmm.ErrUnsupported, name, err)
+			return fmt.Errorf("state of card %s: %w", name, err)
 		}
-		features := out[end+8+at:][:4]
-		binary.BigEndian.PutUint32(features, binary.BigEndian.Uint32(features)&^featureGuestAnnounce)
+		f(stream[end+8+at:][:4])
 	}
 }
 

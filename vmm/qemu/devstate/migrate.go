@@ -77,6 +77,9 @@ func (m migrationSaver) Save(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, errors.Join(err, m.cancelMigration(context.WithoutCancel(ctx)))
 	}
+	if err := checkCards(stream); err != nil {
+		return nil, err
+	}
 	record := deviceState{method: methodMigrate, stream: stream}.encode(nil)
 	if err := os.WriteFile(m.kept+".tmp", record, 0o600); err != nil {
 		return nil, err

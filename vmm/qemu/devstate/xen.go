@@ -141,6 +141,9 @@ func (s *xenSaver) Save(ctx context.Context) ([]byte, error) {
 	if state.stream, err = s.readStream(); err != nil {
 		return nil, err
 	}
+	if err := checkCards(state.stream); err != nil {
+		return nil, err
+	}
 	return state.encode(s.memory.takeRecord()), nil
 }
 
