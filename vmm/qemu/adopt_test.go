@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,7 +36,10 @@ func startForeign(t *testing.T, accel string, extra ...string) *foreign {
 	f := &foreign{socket: filepath.Join(dir, "qmp"), console: filepath.Join(dir, "console")}
 	args := []string{
 		"-display", "none", "-accel", accel, "-cpu", "qemu64", "-m", fmt.Sprint(vmmtest.ProgramMemory >> 20),
-		"-kernel", programFile(t), "-serial", "file:" + f.console, "-qmp", "unix:" + f.socket + ",server=on,wait=off",
+		"-serial", "file:" + f.console, "-qmp", "unix:" + f.socket + ",server=on,wait=off",
+	}
+	if !slices.Contains(extra, "-boot") {
+		args = append(args, "-kernel", programFile(t))
 	}
 	f.Cmd = exec.Command("qemu-system-x86_64", append(args, extra...)...)
 	f.Stderr = os.Stderr

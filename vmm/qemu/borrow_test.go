@@ -270,7 +270,11 @@ func TestAdopt_RefusesDisks(t *testing.T) {
 		args = append(args, "-drive", "if=none,format=raw,id="+id+",file="+sparseImage(t), "-device", device+",drive="+id)
 	}
 	_, err := qemu.Adopt(t.Context(), "guest", startForeign(t, "tcg", args...).socket, t.TempDir())
-	for _, says := range []string{"disk far (vhost-user-blk-pci) is served outside", "disk a is served by an iothread", "disk b is served by an iothread", "disk c is shared", "disk d is a device of type floppy"} {
+	refusals := []string{"disk far (vhost-user-blk-pci) is served outside", "disk c is shared", "disk d is a device of type floppy"}
+	if !survivesIOThreads(t) {
+		refusals = append(refusals, "disk a is served by an iothread", "disk b is served by an iothread")
+	}
+	for _, says := range refusals {
 		if !errors.Is(err, vmm.ErrUnsavable) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%v, want ErrUnsavable and %q", err, says)
 		}

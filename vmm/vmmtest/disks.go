@@ -38,6 +38,9 @@ func RunDisks(t *testing.T, driver Driver) {
 		{"reattach", removesLeftovers},
 		{"unsupported", refusesReadOnlyDisks},
 	} {
+		if c.name == "release" && driver.KeepsReleased {
+			continue
+		}
 		t.Run(c.name, func(t *testing.T) { c.test(t, newDiskRig(t, driver)) })
 	}
 }

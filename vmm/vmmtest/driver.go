@@ -22,6 +22,9 @@ type Driver struct {
 	// directories in it and remove them.
 	MemoryDir string
 
+	// KeepsReleased is set if snapshots of disks ignore Release, which they may.
+	KeepsReleased bool
+
 	// Launch starts a machine that runs Program in ProgramMemory bytes, or
 	// waits for a device state.
 	Launch func(context.Context, Spec) (Guest, error)

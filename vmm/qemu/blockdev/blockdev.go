@@ -100,6 +100,10 @@ func List(ctx context.Context, mon *monitor.Monitor) (disks []Disk, err error) {
 // that are known to work when their node is exchanged.
 var capturable = []string{"virtio-blk-device", "scsi-hd", "ide-hd"}
 
+// safeIOThreads is the oldest version that is known to add a filter to a disk with an iothread while the guest
+// writes. QEMU 7.2 aborts, which cannot be tried out on a running guest.
+var safeIOThreads = qmp.Version{Major: 10}
+
 // obstacle returns why a checkpoint cannot contain d, worded to follow its name, or "".
 func obstacle(d Disk, dev device, version qmp.Version, others []Disk) string {
 	switch {
@@ -112,8 +116,9 @@ func obstacle(d Disk, dev device, version qmp.Version, others []Disk) string {
 	case dev.shared:
 		return "is shared with other guests (share-rw=on), so it cannot go back to a checkpoint with this one; " +
 			"make it read-only, or give each guest its own disk without share-rw (in libvirt: <shareable/>)"
-	case dev.threaded: // QEMU 7.2 aborts in blockdev-add of a filter while the guest writes to such a disk
-		return "is served by an iothread, with which a checkpoint could crash QEMU; start the guest without the iothread option of the disk or its controller"
+	case dev.threaded && version.Less(safeIOThreads):
+		return fmt.Sprintf("is served by an iothread, with which a checkpoint could crash QEMU %s; use QEMU %s or newer, "+
+			"or start the guest without the iothread option of the disk or its controller", version, safeIOThreads)
 	case strings.Contains(d.Name, "/") || slices.ContainsFunc(Writable(others), func(o Disk) bool { return o.Name == d.Name }):
 		return "has no name of its own; give its drive or its device a unique id"
 	default:

@@ -66,6 +66,7 @@ type Disks struct {
 
 	changing  *semaphore.Weighted // weight 1; held to add exports, nodes and bitmaps to QEMU, and to remove them
 	snapshots int                 // guarded by changing; number of snapshots so far
+	filters   *bool               // guarded by changing; the result of hasFilter, nil before its first call
 	records   map[string]*record  // guarded by changing; by the name of the disk
 }
 

@@ -3,6 +3,8 @@ package disk
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"fermata/vmm"
 	"fermata/vmm/qmp"
@@ -14,18 +16,19 @@ import (
 //
 // Preconditions: the caller holds changing.
 func (d *Disks) undisturbed(ctx context.Context) (blocks []blockInfo, err error) {
-	var jobs []struct{ Device, Type string }
+	var jobs []blockJob
 	err = d.Monitor.Batch(ctx, &qmp.Call{Name: "query-block-jobs", Result: &jobs}, &qmp.Call{Name: "query-block", Result: &blocks})
 	if err != nil {
 		return nil, err
 	}
+	jobs = slices.DeleteFunc(jobs, func(j blockJob) bool { return strings.HasPrefix(j.ID, snapshotPrefix) })
 	if len(jobs) > 0 {
 		job := jobs[0]
 		for _, r := range d.records { // QEMU does not say which disks a job uses
 			r.disturbed = fmt.Sprintf("somebody else has run a %s job in QEMU", job.Type)
 		}
 		return nil, fmt.Errorf("%w: QEMU runs somebody else's %s job, %s; wait for its end, or cancel it (block-job-cancel, or virsh blockjob --abort)",
-			vmm.ErrDiskBusy, job.Type, job.Device)
+			vmm.ErrDiskBusy, job.Type, job.ID)
 	}
 	for _, b := range blocks {
 		_, _, filtered := parse(b.Inserted.Node)

@@ -24,7 +24,7 @@ const (
 // (cbw_co_pdiscard_snapshot in block/copy-before-write.c). It also splits discards at boundaries that
 // the disk's driver chooses, and only those of qcow2 are known to fit. So other disks release nothing.
 func (s *Snapshot) Release(ctx context.Context, parts extent.Set) error {
-	if s.driver != "qcow2" {
+	if s.driver != "qcow2" || s.backup != nil { // the filter of a job cannot be told
 		return nil
 	}
 	for _, e := range trims(parts, s.size) {

@@ -87,6 +87,8 @@ func (d *Disks) startServer(ctx context.Context) error {
 	if err == nil {
 		err = d.Monitor.Execute(ctx, "nbd-server-start", map[string]any{
 			"addr": map[string]any{"type": "fd", "data": map[string]string{"str": serverName}},
+			// No limit. The default of 100 is not enough for a snapshot of each of 20 disks.
+			"max-connections": 0,
 		}, nil)
 	}
 	switch {

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,8 @@ const (
 
 	pageBytes = 4096
 
+	allocation, zeroFlag = "base:allocation", 2 // see the specification of NBD
+
 	// cachedDisk is the size of the largest disk for which QEMU keeps all tables of the scratch file in
 	// memory (DEFAULT_L2_CACHE_MAX_SIZE in block/qcow2.h).
 	cachedDisk = 256 << 30
@@ -51,7 +54,7 @@ type record struct {
 //	                                                                    scratch
 //
 // When the guest writes to the filter, it copies the old content to the scratch file first. The
-// snapshot's view reads from both.
+// snapshot's view reads from both. If QEMU refuses these nodes, a backup job takes their place.
 type Snapshot struct {
 	disks  *Disks
 	id     string // begins the names of everything in QEMU that belongs to the snapshot
@@ -61,6 +64,7 @@ type Snapshot struct {
 	driver string // of the disk's node
 	size   int64  // of the disk
 	since  baseline
+	backup *backup // nil if the filter is our own
 
 	tried  bool // the device may use the filter
 	fixed  bool // it does, since an instant at which the guest was stopped
@@ -104,6 +108,7 @@ func (d *Disks) Snapshot(ctx context.Context, disk string, scratch *os.File, lim
 	if err := s.prepare(ctx, disk, scratch, limit); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
 		defer cancel()
+		s.endBackup()
 		return nil, errors.Join(err, d.tidy(ctx))
 	}
 	r.newest = s
@@ -113,23 +118,23 @@ func (d *Disks) Snapshot(ctx context.Context, disk string, scratch *os.File, lim
 // prepare adds the filter to QEMU, which the device does not use yet.
 func (s *Snapshot) prepare(ctx context.Context, disk string, scratch *os.File, limit int64) error {
 	mon := s.disks.Monitor
-	version, err := mon.Version(ctx)
-	if err != nil {
-		return err
-	}
-	if version.Less(qmp.Version{Major: 7, Minor: 1}) { // it lacks on-cbw-error
-		return fmt.Errorf("%w: with QEMU %s, a full scratch file would fail the guest's writes; use QEMU 7.1 or newer", vmm.ErrUnsupported, version)
-	}
-	size, err := s.find(ctx, disk)
+	found, err := s.find(ctx, disk)
 	if err != nil {
 		return err
 	}
 	limit -= limit % qcow2.ClusterBytes
-	if err := formatScratch(scratch, size, limit); err != nil {
+	if err := formatScratch(scratch, s.size, limit); err != nil {
 		return err
 	}
 	// All these commands wait for the disk in QEMU's main loop.
 	if err := s.disks.awaitAnswers(ctx); err != nil {
+		return err
+	}
+	own, err := s.disks.hasFilter(ctx, s.id)
+	if err == nil && !own {
+		err = s.prepareBackup(ctx, found, scratch, limit)
+	}
+	if err != nil {
 		return err
 	}
 	if err := s.disks.listen(ctx); err != nil {
@@ -152,10 +157,12 @@ func (s *Snapshot) prepare(ctx context.Context, disk string, scratch *os.File, l
 // nodes returns the commands that add the filter, and everything below it. scratch is the path at
 // which QEMU opens the scratch file.
 func (s *Snapshot) nodes(scratch string, limit int64) []*qmp.Call {
+	if s.backup != nil {
+		return s.backupNodes(scratch)
+	}
 	noFlush := map[string]any{"no-flush": true} // nobody reads the scratch file after a crash of the host
 	return []*qmp.Call{
-		// The bitmap is first: it also marks the disk to which the filter belongs.
-		{Name: "block-dirty-bitmap-add", Arguments: map[string]any{"node": s.node, "name": s.id + written, "granularity": granularity(s.size)}},
+		s.addBitmap(), // first, because it also marks the disk to which the filter belongs
 		{Name: "blockdev-add", Arguments: map[string]any{
 			"driver": "qcow2", "node-name": s.id + scratchFile, "cache": noFlush, "file": map[string]any{
 				"driver": "raw", "size": limit, "cache": noFlush, "file": map[string]any{
@@ -172,6 +179,13 @@ func (s *Snapshot) nodes(scratch string, limit int64) []*qmp.Call {
 	}
 }
 
+// addBitmap returns the command that begins to record the guest's writes.
+func (s *Snapshot) addBitmap() *qmp.Call {
+	return &qmp.Call{Name: "block-dirty-bitmap-add", Arguments: map[string]any{
+		"node": s.node, "name": s.id + written, "granularity": granularity(s.size),
+	}}
+}
+
 // unsupported adds vmm.ErrUnsupported to a refusal by QEMU.
 func unsupported(err error) error {
 	var refused *qmp.Error
@@ -181,25 +195,25 @@ func unsupported(err error) error {
 	return err
 }
 
-// find finds the disk and its device, and returns the size of the disk.
-func (s *Snapshot) find(ctx context.Context, disk string) (size int64, err error) {
+// find finds the disk and its device.
+func (s *Snapshot) find(ctx context.Context, disk string) (none blockInfo, err error) {
 	blocks, err := s.disks.undisturbed(ctx)
 	if err != nil {
-		return 0, err
+		return none, err
 	}
 	for _, b := range blocks {
 		if b.QDev == "" || s.disks.nameOf(b) != disk {
 			continue
 		}
 		if b.Inserted.Node == "" || b.Inserted.ReadOnly {
-			return 0, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
+			return none, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
 		}
 		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0 && !s.disks.Others
 		s.driver, s.size, s.since = b.Inserted.Driver, b.Inserted.Image.Size, s.since.verify(b)
 		s.disks.records[disk].kept = s.since // a loss is final, even if this snapshot is not kept
-		return s.size, nil
+		return b, nil
 	}
-	return 0, fmt.Errorf("%w: the machine has no such disk", vmm.ErrUnsupported)
+	return none, fmt.Errorf("%w: the machine has no such disk", vmm.ErrUnsupported)
 }
 
 // devicePath returns the path of the device that uses b. QEMU reads commands byte by byte, and each
@@ -224,16 +238,18 @@ func switchDrive(device, node string) *qmp.Call {
 //
 // Preconditions: the guest is stopped. Fix does not check that, because it would double the time that
 // it takes.
-func (s *Snapshot) Fix(ctx context.Context) error {
+func (s *Snapshot) Fix(ctx context.Context) (err error) {
 	if s.tried {
 		return errors.New("the instant of a snapshot can be fixed only once")
 	}
 	s.tried = true
-	if err := s.disks.Monitor.Batch(ctx, switchDrive(s.device, s.id+filter)); err != nil {
-		return err
+	if s.backup != nil {
+		err = s.startBackup(ctx)
+	} else {
+		err = s.disks.Monitor.Batch(ctx, switchDrive(s.device, s.id+filter))
 	}
-	s.fixed = true
-	return nil
+	s.fixed = err == nil
+	return err
 }
 
 // Open implements vmm.DiskSnapshot.
@@ -246,15 +262,7 @@ func (s *Snapshot) Open(ctx context.Context) (e vmm.DiskExtents, err error) {
 		return e, err
 	}
 	defer d.changing.Release(1)
-	export := readOnlyExport(s.id+view, s.id+view)
-	export["writable"] = true // for Release; the view refuses all other changes
-	err = d.Monitor.Batch(ctx,
-		&qmp.Call{Name: "blockdev-add", Arguments: map[string]any{
-			"driver": "snapshot-access", "node-name": s.id + view, "file": s.id + filter, "discard": "unmap",
-		}},
-		&qmp.Call{Name: "block-export-add", Arguments: export},
-	)
-	if err != nil {
+	if err := d.Monitor.Batch(ctx, s.exportView()...); err != nil {
 		return e, err
 	}
 	for range readers {
@@ -280,6 +288,21 @@ func (s *Snapshot) Open(ctx context.Context) (e vmm.DiskExtents, err error) {
 	e = s.since.compare(e.Size, own, zero, changed)
 	s.opened = baseline{id: s.id, size: e.Size, own: e.Own, data: e.Own.Subtract(e.Zero)}
 	return e, nil
+}
+
+// exportView returns the commands that export the content of the disk at the instant.
+func (s *Snapshot) exportView() []*qmp.Call {
+	if s.backup != nil {
+		return []*qmp.Call{{Name: "block-export-add", Arguments: readOnlyExport(s.id+view, s.id+scratchFile)}}
+	}
+	export := readOnlyExport(s.id+view, s.id+view)
+	export["writable"] = true // for Release; the view refuses all other changes
+	return []*qmp.Call{
+		{Name: "blockdev-add", Arguments: map[string]any{
+			"driver": "snapshot-access", "node-name": s.id + view, "file": s.id + filter, "discard": "unmap",
+		}},
+		{Name: "block-export-add", Arguments: export},
+	}
 }
 
 // extents returns what the disk's own image holds, and what was written since the snapshot that was
@@ -315,7 +338,9 @@ func (s *Snapshot) extents(ctx context.Context) (own, changed extent.Set, err er
 // so we ask for the zeros first, and for the data in the scratch file afterwards. The view alone is not
 // enough: before QEMU 8.0 it often describes the present disk (hbitmap_status in util/hbitmap.c).
 func (s *Snapshot) zeros(ctx context.Context) (extent.Set, error) {
-	const allocation, zero = "base:allocation", 2 // see the specification of NBD
+	if s.backup != nil {
+		return s.backupZeros(ctx)
+	}
 	part := layers
 	if s.based {
 		if s.size > cachedDisk {
@@ -325,14 +350,14 @@ func (s *Snapshot) zeros(ctx context.Context) (extent.Set, error) {
 		}
 		part = view // it looks only at the topmost image, and the file system of a base image may hang
 	}
-	now, err := s.where(ctx, part, allocation, func(flags uint32) bool { return flags&zero != 0 })
+	now, err := s.where(ctx, part, allocation, func(flags uint32) bool { return flags&zeroFlag != 0 })
 	if err != nil || now.Empty() {
 		return now, err
 	}
 	if err := s.disks.exportNode(ctx, s.id+scratchFile); err != nil {
 		return now, err
 	}
-	saved, err := s.where(ctx, scratchFile, allocation, func(flags uint32) bool { return flags&zero == 0 })
+	saved, err := s.where(ctx, scratchFile, allocation, func(flags uint32) bool { return flags&zeroFlag == 0 })
 	return now.Subtract(saved), err
 }
 
@@ -353,6 +378,9 @@ func (s *Snapshot) ReadAt(p []byte, off int64) (int, error) {
 func (s *Snapshot) read(ctx context.Context, p []byte, off int64) (n int, err error) {
 	err = s.withClient(ctx, func(c *nbd.Client) (err error) {
 		n, err = c.ReadAt(ctx, p, off)
+		if s.backup != nil { // afterwards, because the read succeeds without the job, too
+			err = cmp.Or(s.backup.reason(), err)
+		}
 		return err
 	})
 	return n, err
@@ -380,7 +408,7 @@ func (s *Snapshot) explain(ctx context.Context, err error) error {
 	default:
 	}
 	switch {
-	case err == nil || errors.Is(err, io.EOF) || errors.Is(err, unix.EIO):
+	case err == nil || errors.Is(err, io.EOF) || errors.Is(err, unix.EIO) || errors.Is(err, vmm.ErrSnapshotBroken):
 		return err
 	case errors.Is(err, unix.EINVAL): // QEMU translates EACCES of the filter to this error
 		return fmt.Errorf("%w: the guest's writes could not wait for its scratch file, which is full or slow", vmm.ErrSnapshotBroken)
@@ -395,6 +423,9 @@ func (s *Snapshot) explain(ctx context.Context, err error) error {
 // shows whether the earlier ones were good.
 func (s *Snapshot) Intact(ctx context.Context) error {
 	_, err := s.read(ctx, make([]byte, 1), 0)
+	if err == nil && s.backup != nil {
+		err = s.backup.intact(ctx)
+	}
 	if err != nil && !errors.Is(err, vmm.ErrSnapshotBroken) {
 		return fmt.Errorf("%w: %w", vmm.ErrSnapshotBroken, err)
 	}
@@ -420,8 +451,8 @@ func (s *Snapshot) Close(ctx context.Context) error {
 	}
 	defer d.changing.Release(1)
 	err := d.remove(ctx, func(id, part string) bool { return id == s.id && part != written })
-	if errors.Is(err, vmm.ErrGone) {
-		return nil
+	if err = unlessGone(err); err == nil {
+		s.endBackup()
 	}
 	return err
 }

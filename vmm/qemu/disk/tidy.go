@@ -27,6 +27,8 @@ const (
 	filter      = "-filter"  // node
 	view        = "-view"    // node, and an export of it
 	layers      = "-layers"  // export of the disk
+	backupJob   = "-job"     // job; see backup
+	jobFilter   = "-copier"  // node that the job adds and removes
 )
 
 const (
@@ -50,6 +52,12 @@ func parse(name string) (id, part string, ok bool) {
 type node struct {
 	Name    string   `json:"node-name"`
 	Bitmaps []bitmap `json:"dirty-bitmaps"`
+	Backing string   `json:"backing_file"`
+}
+
+// isBackupScratch reports whether one of our nodes is the scratch file of a backup job, which may have ended.
+func (n node) isBackupScratch() bool {
+	return strings.HasSuffix(n.Name, scratchFile) && n.Backing != ""
 }
 
 // Tidy removes the snapshots that another process has left in QEMU. In an adopted machine, it also
@@ -108,6 +116,12 @@ func (d *Disks) remove(ctx context.Context, unwanted func(id, part string) bool)
 	if err := d.unexport(ctx, is); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(nodes, func(n node) bool { return is(n.Name) && n.isBackupScratch() }) {
+		if err := d.endJobs(ctx, is); err != nil {
+			return err
+		}
+	}
+	filtered = slices.DeleteFunc(filtered, func(b blockInfo) bool { return strings.HasSuffix(b.Inserted.Node, jobFilter) })
 	var calls []*qmp.Call
 	for _, n := range nodes { // the filter cannot be exchanged while the view uses it
 		if is(n.Name) && isView(n.Name) {
