@@ -4510,7 +4510,7 @@ type GuestReport struct {
 	FramesRecorded     uint64 `protobuf:"varint,13,opt,name=frames_recorded,json=framesRecorded,proto3" json:"frames_recorded,omitempty"`
 	UndrainedNics      uint32 `protobuf:"varint,14,opt,name=undrained_nics,json=undrainedNics,proto3" json:"undrained_nics,omitempty"`                    // NICs whose frames the guest did not take in time
 	DrainUs            uint64 `protobuf:"varint,15,opt,name=drain_us,json=drainUs,proto3" json:"drain_us,omitempty"`                                      // waiting until the guest had taken the frames in flight to it, before the pause
-	Mode               string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`                                                            // live or stop
+	Mode               string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`                                                            // live, stop or powered-off
 	ModeReason         string `protobuf:"bytes,17,opt,name=mode_reason,json=modeReason,proto3" json:"mode_reason,omitempty"`                              // why mode auto did not capture the guest live
 	ProtectUs          uint64 `protobuf:"varint,18,opt,name=protect_us,json=protectUs,proto3" json:"protect_us,omitempty"`                                // live: protecting memory again, during the pause
 	ArmUs              uint64 `protobuf:"varint,19,opt,name=arm_us,json=armUs,proto3" json:"arm_us,omitempty"`                                            // live: protecting memory, before the pause
@@ -8203,9 +8203,12 @@ type GuestImage struct {
 	// zeros instead.
 	ExcludedMemory []*MemoryRange `protobuf:"bytes,4,rep,name=excluded_memory,json=excludedMemory,proto3" json:"excluded_memory,omitempty"`
 	// files lists files of the node that the guest needs and that are not in the image.
-	Files         []*BaseFile   `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
-	Storage       []*StorageUse `protobuf:"bytes,6,rep,name=storage,proto3" json:"storage,omitempty"`       // of an adopted guest; only from a node
-	Checkpoint    string        `protobuf:"bytes,7,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // ID of the checkpoint, for messages; only from the coordinator
+	Files      []*BaseFile   `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
+	Storage    []*StorageUse `protobuf:"bytes,6,rep,name=storage,proto3" json:"storage,omitempty"`       // of an adopted guest; only from a node
+	Checkpoint string        `protobuf:"bytes,7,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // ID of the checkpoint, for messages; only from the coordinator
+	// powered_off says that the guest had powered itself off. The image has only its disks, and a restart
+	// leaves it off. It has no machine, so a coordinator that does not know this field refuses it.
+	PoweredOff    bool `protobuf:"varint,8,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8287,6 +8290,13 @@ func (x *GuestImage) GetCheckpoint() string {
 		return x.Checkpoint
 	}
 	return ""
+}
+
+func (x *GuestImage) GetPoweredOff() bool {
+	if x != nil {
+		return x.PoweredOff
+	}
+	return false
 }
 
 // BaseFile identifies a file by its content.
@@ -9215,7 +9225,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fstored_bytes\x18\x04 \x01(\x04R\vstoredBytes\x12(\n" +
 	"\x10new_unique_bytes\x18\x05 \x01(\x04R\x0enewUniqueBytes\x121\n" +
 	"\areports\x18\x06 \x03(\v2\x17.fermata.v1.GuestReportR\areports\x12!\n" +
-	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xaf\x02\n" +
+	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xd0\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
@@ -9226,7 +9236,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\astorage\x18\x06 \x03(\v2\x16.fermata.v1.StorageUseR\astorage\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\a \x01(\tR\n" +
-	"checkpoint\"\x93\x01\n" +
+	"checkpoint\x12\x1f\n" +
+	"\vpowered_off\x18\b \x01(\bR\n" +
+	"poweredOff\"\x93\x01\n" +
 	"\bBaseFile\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1d\n" +
