@@ -209,6 +209,8 @@ PrologEpilogTimeout=15
 SchedulerParameters=bf_interval=2,sched_interval=1,batch_sched_delay=0`+requeues+`
 `+confinement+`
 Include fermata.conf
+# All nodes share one clock, so credentials may expire soon. A requeued job then waits 11 s.
+AuthInfo=cred_expire=10
 PrologSlurmctld=/etc/slurm/fermata-hook
 NodeName=n[1-3] CPUs=16 RealMemory=8192
 PartitionName=main Nodes=ALL Default=YES DefaultTime=30 PriorityTier=1 GraceTime=60

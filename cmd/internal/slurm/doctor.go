@@ -135,11 +135,16 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 	check("PreemptMode", !strings.Contains(mode, "CANCEL"), doctor.Warn, mode,
 		"preempted jobs do not come back; use PreemptMode=REQUEUE, with a GraceTime that suffices for a checkpoint")
 
-	short, remedy := strings.Contains(s["AuthInfo"], "cred_expire"), "add cred_expire=10 to AuthInfo"
-	if s.atLeast(25, 11) { // the default of requeue_delay is cred_expire
-		short, remedy = short || strings.Contains(s["SchedulerParameters"], "requeue_delay"), "add requeue_delay=2 to SchedulerParameters"
+	_, lifetime, _ := strings.Cut(s["AuthInfo"], "cred_expire=")
+	lifetime, _, _ = strings.Cut(lifetime, ",")
+	if seconds, err := strconv.Atoi(lifetime); err == nil {
+		check("cred_expire", seconds >= 60, doctor.Warn, lifetime,
+			"any job fails to launch if its prolog or a clock is that late; remove cred_expire from AuthInfo")
 	}
-	found := map[bool]string{true: "shortened", false: "two minutes"}[short]
-	check("wait after a requeue", short, doctor.Warn, found, remedy)
+	if s.atLeast(25, 11) { // the default of requeue_delay is cred_expire
+		short := strings.Contains(s["SchedulerParameters"], "requeue_delay")
+		found := map[bool]string{true: "shortened", false: "as long as cred_expire"}[short]
+		check("wait after a requeue", short, doctor.Warn, found, "add requeue_delay=2 to SchedulerParameters")
+	}
 	return all
 }

@@ -31,7 +31,7 @@ Prolog[0] = DIR/other
 Prolog[1] = DIR/hook
 Epilog = DIR/*
 EpilogSlurmctld = DIR/hook
-AuthInfo = cred_expire=10
+AuthInfo = (null)
 PrologEpilogTimeout = 65534
 ProctrackType = proctrack/cgroup
 TaskPlugin = task/cgroup
@@ -40,11 +40,11 @@ KillWait = 30 sec
 	for _, c := range []struct{ from, to, want string }{
 		{"", "", ""},
 		{"22.05", "20.11", "version"},
-		{"22.05", "26.05", ""},
+		{"22.05", "26.05", "wait after a requeue"},
 		{"Prolog[1] = " + dir + "/hook", "", "Prolog"},
 		{dir + "/*", "(null)", "Epilog"},
 		{"EpilogSlurmctld", "Other", "EpilogSlurmctld"},
-		{"cred_expire=10", "(null)", "wait after a requeue"},
+		{"AuthInfo = (null)", "AuthInfo = cred_expire=10,socket=/run/munge", "cred_expire"},
 		{"65534", "5", "PrologEpilogTimeout"},
 		{"30 sec", "2 sec", "KillWait"},
 	} {
