@@ -59,6 +59,14 @@ func (j Job) lock(offset int64) (Lock, error) {
 	return Lock{f, j}, nil
 }
 
+// Anchored reports whether another process is the anchor of an attempt on this node. The holder of a lock must not
+// call Job.Attempt instead, because closing any descriptor of a file drops the locks on it.
+func (l Lock) Anchored(attempt int64) (bool, error) {
+	held := unix.Flock_t{Type: unix.F_WRLCK, Start: attempt, Len: 1}
+	err := unix.FcntlFlock(l.file.Fd(), unix.F_GETLK, &held)
+	return err == nil && held.Type != unix.F_UNLCK, err
+}
+
 // AwaitIdle waits until the job has neither guests nor its leading process on this node.
 func (l Lock) AwaitIdle(ctx context.Context) error {
 	return wait.Until(ctx, pollPause, func() (bool, error) {

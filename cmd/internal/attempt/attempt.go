@@ -40,12 +40,13 @@ const (
 	Continued                // it was suspended, so its end may have moved
 )
 
-// Config holds what Run needs. All fields are required.
+// Config holds what Run needs. All fields but Requeued are required.
 type Config struct {
 	Dial     func(context.Context) (Conn, error)
 	Request  *api.BeginAttemptRequest
 	End      func(context.Context) (time.Time, error) // returns when the job's time is over; zero: never
 	Warnings <-chan Warning
+	Requeued bool // the batch system says that this is not the job's first attempt
 
 	Margin   time.Duration // the last checkpoint is to be durable so long before the end
 	Stay     bool          // at the end of its time, the job only takes a checkpoint, and runs on
@@ -226,6 +227,9 @@ func (a *attempt) bringUp(ctx context.Context) error {
 	}
 	a.cluster = result.GetCluster().GetName()
 	a.Notice("started %s in %s", a.cluster, took)
+	if a.Requeued && result.GetCluster().GetSchedule().GetLastUnixNs() == 0 {
+		a.Notice("no earlier attempt of this job has left a checkpoint, so the guests have booted afresh")
+	}
 	return nil
 }
 

@@ -105,6 +105,7 @@ func awaitDismissal(signals <-chan os.Signal, input io.Reader, out io.Writer, ad
 
 // anchors are the anchors of an attempt on all its nodes.
 type anchors struct {
+	attempt  int64
 	cmd      *exec.Cmd
 	input    io.Closer
 	untilEOF bool
@@ -119,8 +120,9 @@ func (r *runner) launchAnchors(jobs admission.Dir, warn func(attempt.Warning)) (
 		return nil, fmt.Errorf("find the fermata binary: %w", err)
 	}
 	a := &anchors{untilEOF: r.passesInput || len(r.launcher) == 0, ready: make(chan struct{}), ended: make(chan struct{})}
+	a.attempt = time.Now().UnixMilli()
 	line := slices.Concat(r.launcher, []string{
-		self, "job", "anchor", "--until-eof=" + strconv.FormatBool(a.untilEOF), string(jobs), r.id, strconv.FormatInt(time.Now().UnixMilli(), 10),
+		self, "job", "anchor", "--until-eof=" + strconv.FormatBool(a.untilEOF), string(jobs), r.id, strconv.FormatInt(a.attempt, 10),
 	})
 	a.cmd = exec.Command(line[0], line[1:]...)
 	a.cmd.Stderr = r.env.Stderr

@@ -211,7 +211,7 @@ func (h *hook) endJob(ctx context.Context, begunBy time.Time, dryRun bool) (clus
 	}
 	job := &api.Job{Uid: uint32(uid), Id: h.job.ID, Attempt: uint64(begunBy.UnixMilli())}
 	err = h.asOperator(ctx, func(conn *remote.Conn) error {
-		reply, err := conn.EndJob(ctx, &api.EndJobRequest{Job: job, DryRun: dryRun})
+		reply, err := conn.EndJob(ctx, &api.EndJobRequest{Job: job, DryRun: dryRun, Origin: h.job.Origin})
 		cluster = reply.GetCluster()
 		return err
 	})

@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 // names are the flags that name a job and its cluster. Each defaults to the other.
@@ -133,7 +135,8 @@ func newRunCommand(o *verb.Operator) *cobra.Command {
 		Long: runText + `
 
 With more than one node, give --nodes and --launcher. --requeue is a shell
-command; without it, the job only exits with status 75.`,
+command; without it, the job only exits with status 75. It is not run after
+SIGTERM, so that a job that was deleted does not come back.`,
 		Example: `  fermata job run cluster.yaml --job "$PBS_JOBID" --time 4h \
     --nodes 4 --launcher 'pbsdsh --' --requeue 'qrerun $PBS_JOBID'`,
 		Args: verb.Names("SPECIFICATION"),
@@ -142,10 +145,10 @@ command; without it, the job only exits with status 75.`,
 			if limit > 0 {
 				end = time.Now().Add(limit)
 			}
-			r.id, r.request.Key, r.launcher = n.id(), cmp.Or(n.key, n.id()), strings.Fields(launcher)
+			r.id, r.key, r.launcher = n.id(), cmp.Or(n.key, n.id()), strings.Fields(launcher)
 			r.end = func(context.Context) (time.Time, error) { return end, nil }
 			if requeue != "" {
-				r.requeue = func(ctx context.Context) error { return shell(ctx, o.Env, requeue) }
+				r.requeue = func(ctx context.Context) error { return submit(ctx, o.Env, requeue) }
 			}
 			if r.request.Nodes == 0 || r.request.Nodes > 1 && launcher == "" {
 				return app.Usagef("--nodes %d: want 1, or more together with --launcher", r.request.Nodes)
@@ -162,11 +165,28 @@ command; without it, the job only exits with status 75.`,
 	return c
 }
 
+// submitTries bounds the runs of the command that requeues a job. Its output does not say which errors pass.
+const submitTries = 3
+
+// submit runs the command that requeues a job.
+func submit(ctx context.Context, env *app.Env, command string) error {
+	tries := 0
+	return wait.Backoff(ctx, time.Second, time.Minute, func() (bool, error) {
+		err := shell(ctx, env, command)
+		if tries++; err != nil && tries < submitTries && !errors.Is(err, context.DeadlineExceeded) {
+			return false, nil
+		}
+		return true, err
+	})
+}
+
 func shell(ctx context.Context, env *app.Env, command string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
 	cmd.Stdout, cmd.Stderr = env.Stderr, env.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w", command, err)
+		return fmt.Errorf("%s: %w", command, cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }

@@ -58,11 +58,15 @@ type runner struct {
 	margin, patience time.Duration
 
 	id          string
+	key         string   // as the user has given it
 	requeued    bool     // this is not the first attempt
 	launcher    []string // starts a program on each node; empty: there is only this one
-	passesInput bool     // the launcher passes the end of its input on
+	passesInput bool     // the launcher passes on the end of its input, and the output of the anchors
 	end         func(context.Context) (time.Time, error)
 	requeue     func(context.Context) error // nil: the job cannot be requeued
+	// requeuesAlways says that requeue leaves a job alone that the batch system is ending. Otherwise a job that
+	// its user has deleted would come back.
+	requeuesAlways bool
 }
 
 func (r *runner) addFlags(c *cobra.Command) {
@@ -76,6 +80,7 @@ func (r *runner) addFlags(c *cobra.Command) {
 }
 
 func (r *runner) check() error {
+	r.request.Key = api.JobKey(r.key)
 	errs := []error{api.CheckJobWord("key", r.request.Key)}
 	if !slices.Contains(atWalltimeNames, r.atWalltime) {
 		errs = append(errs, app.Usagef("--at-walltime %q: want requeue, end or ignore", r.atWalltime))
@@ -111,16 +116,30 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 		return app.Status(result.Status)
 	case result.Outcome == attempt.Stuck:
 		r.env.Notice("this attempt has saved no work, so the job is not requeued")
-	case r.atWalltime != atEnd && r.requeue != nil:
-		ctx, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		r.env.Notice("requeueing the job")
-		if err = r.requeue(ctx); err == nil {
-			return app.Status(exitPaused)
-		}
-		r.env.Notice("the job was not requeued by itself: %v", err)
+	case !result.Interrupted || r.requeuesAlways:
+		return r.pause(ctx)
 	}
-	r.env.Notice("a job with the key %s continues from the newest checkpoint", r.request.Key)
+	return r.leave()
+}
+
+// pause ends a job that can go on later, and requeues it if that is wanted.
+func (r *runner) pause(ctx context.Context) error {
+	if r.atWalltime == atEnd || r.requeue == nil {
+		return r.leave()
+	}
+	r.env.Notice("requeueing the job")
+	if err := r.requeue(ctx); err != nil {
+		r.env.Notice("the job was not requeued by itself: %v", err)
+		return r.leave()
+	}
+	return app.Status(exitPaused)
+}
+
+// leave ends a job that another job has to continue.
+func (r *runner) leave() error {
+	if r.key != "" {
+		r.env.Notice("a job with the key %s continues from the newest checkpoint", r.key)
+	}
 	return app.Status(exitPaused)
 }
 
@@ -159,21 +178,32 @@ func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, 
 		_ = lead.Close() // first, because this node's anchor waits for that
 		a.dismiss(context.WithoutCancel(ctx))
 	}()
-	if ready, err := r.awaitAnchors(a, warnings); !ready {
-		return attempt.Result{Outcome: attempt.Paused}, err
+	if ready, err := r.awaitAnchors(a, lead, warnings); !ready {
+		return attempt.Result{Outcome: attempt.Paused, Interrupted: true}, err // a successor would fare no better
 	}
 	return attempt.Run(ctx, attempt.Config{
 		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, remote.JobTarget(job)) },
 		Request: &r.request, End: r.end, Warnings: warnings,
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
-		Console: r.env.Stdout, Notice: r.env.Notice,
+		Requeued: r.requeued,
+		Console:  r.env.Stdout, Notice: r.env.Notice,
 	})
 }
 
-// awaitAnchors reports whether the job has anchors on all its nodes in time.
-func (r *runner) awaitAnchors(a *anchors, warnings <-chan attempt.Warning) (bool, error) {
+// awaitAnchors reports whether the job has anchors on all its nodes in time. Not every launcher passes the
+// anchors' output on: pbs_mom writes it to the job's file. The anchor of this node then suffices, because the job's
+// certificate needs only that one, and the coordinator waits for the others.
+func (r *runner) awaitAnchors(a *anchors, lead admission.Lock, warnings <-chan attempt.Warning) (bool, error) {
+	var look <-chan time.Time
+	if !r.passesInput {
+		look = time.Tick(50 * time.Millisecond)
+	}
 	for limit := time.After(max(r.patience, time.Minute)); ; {
 		select {
+		case <-look:
+			if here, err := lead.Anchored(a.attempt); here || err != nil {
+				return here, err
+			}
 		case <-a.ready:
 			return true, nil
 		case <-limit:

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -23,7 +22,7 @@ import (
 var jobOptions = []string{"key", "interval", "at-walltime", "margin"}
 
 func newSlurmRunCommand(o *verb.Operator) *cobra.Command {
-	r := runner{env: o.Env, passesInput: true}
+	r := runner{env: o.Env, passesInput: true, requeuesAlways: true}
 	var group int
 	c := &cobra.Command{
 		Use:   "run SPECIFICATION",
@@ -43,19 +42,31 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 			if err == nil && c.Flags().Changed("het-group") {
 				job, err = job.Component(group)
 			}
-			if err == nil {
-				err = takeOptions(c, o.Env, job)
-			}
 			if err != nil {
 				return err
+			}
+			r.requeue = func(ctx context.Context) error { return r.patiently(ctx, job.Requeue) }
+			comment, unknown := r.commentOf(c.Context(), job)
+			if err := takeOptions(c, o.Env, comment); err != nil {
+				return err
+			}
+			if unknown != nil { // it may name the key
+				unknown = fault.Wrap(fault.Unavailable, unknown, "read the comment of the job")
+				if !slurm.Passing(unknown) || c.Context().Err() != nil {
+					return unknown
+				}
+				o.Env.Notice("%v", unknown)
+				return r.pause(c.Context())
 			}
 			if r.request.Key != "" && job.Task != "" {
 				r.request.Key += "-" + job.Task
 			}
-			// Slurm uses IDs again, so a job must not inherit by its ID. After a requeue, --fresh has been done.
-			r.request.Fresh = job.Restarts == 0 && (r.request.Fresh || r.request.Key == "")
-			r.id, r.request.Key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
-			r.launcher, r.end, r.requeue, r.requeued = job.Launcher(), job.End, job.Requeue, job.Restarts > 0
+			// Slurm uses IDs again, so a job must not inherit by its ID. After a requeue, only the coordinator
+			// knows whether an earlier attempt has got that far.
+			r.request.FreshOnce = r.request.Fresh || r.request.Key == ""
+			r.request.Fresh = r.request.FreshOnce && job.Restarts == 0
+			r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
+			r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
 			return r.run(c.Context(), args[0])
 		},
 	}
@@ -65,14 +76,22 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 	return c
 }
 
+// patiently repeats a command of Slurm, whose controller may be too busy to answer.
+func (r *runner) patiently(ctx context.Context, command func(context.Context) error) error {
+	return slurm.Patiently(ctx, r.patience, func(err error) { r.env.Notice("%v; trying again", err) }, command)
+}
+
+// commentOf returns the options in the comment of a job.
+func (r *runner) commentOf(ctx context.Context, job slurm.Job) (options map[string]string, err error) {
+	err = r.patiently(ctx, func(ctx context.Context) (err error) {
+		options, err = job.CommentOptions(ctx)
+		return err
+	})
+	return options, err
+}
+
 // takeOptions sets the flags that were not given, from the environment or else from the job's comment.
-func takeOptions(c *cobra.Command, env *app.Env, job slurm.Job) error {
-	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
-	defer cancel()
-	comment, err := job.CommentOptions(ctx)
-	if err != nil { // it may name the key
-		return fault.Wrap(fault.Unavailable, err, "read the comment of the job")
-	}
+func takeOptions(c *cobra.Command, env *app.Env, comment map[string]string) error {
 	for name := range comment {
 		if !slices.Contains(jobOptions, name) {
 			return fault.WithHint(app.Usagef("the comment of the job has the unknown option %q", name), text.DidYouMean(name, jobOptions))

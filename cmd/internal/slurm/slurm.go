@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
@@ -24,20 +25,33 @@ type Job struct {
 	Task     string // index in its array; empty: none
 	Nodes    int
 	Restarts int
+	Origin   string // name of the Slurm cluster, as a key; empty if that is unknown, or if the job is federated
 
 	ref    string   // for Slurm's commands, to which the ID of an array's last task means the whole array
 	step   []string // options that make srun use this job
 	getenv func(string) string
 }
 
+// firstFederatedID follows the IDs of a single cluster. In a federation, the upper six bits name the cluster that got
+// the job, and a requeue may move it to another (federation.html in the documentation of Slurm).
+const firstFederatedID = 1 << 26
+
 // JobOf returns the job of an environment.
 func JobOf(getenv func(string) string) (Job, error) {
 	j := Job{ID: getenv("SLURM_JOB_ID"), ref: getenv("SLURM_JOB_ID"), getenv: getenv}
-	if _, err := strconv.ParseUint(j.ID, 10, 64); err != nil {
+	number, err := strconv.ParseUint(j.ID, 10, 64)
+	if err != nil {
 		return j, fault.New(fault.Invalid, "this is not a Slurm job: SLURM_JOB_ID is %q", j.ID)
 	}
 	if array, task := getenv("SLURM_ARRAY_JOB_ID"), getenv("SLURM_ARRAY_TASK_ID"); array != "" && task != "" {
-		j.Task, j.ref = task, array+"_"+task
+		// A job that a task has submitted inherits these variables. And for ARRAY_TASK, squeue makes slurmctld
+		// send the whole array. So that form is used only where the ID is ambiguous.
+		if j.Task = task; array == j.ID {
+			j.ref = array + "_" + task
+		}
+	}
+	if number < firstFederatedID {
+		j.Origin = api.JobKey(strings.TrimSpace(getenv("SLURM_CLUSTER_NAME")))
 	}
 	j.step = []string{"--jobid=" + j.ID}
 	j.Nodes, _ = strconv.Atoi(getenv("SLURM_JOB_NUM_NODES"))    // hooks have none

@@ -1,0 +1,122 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fermata/nodeagent/admission"
+)
+
+// jobHost is a node with an admitted job, scripts in place of the batch system's commands, and no coordinator.
+type jobHost struct {
+	t   *testing.T
+	dir string
+}
+
+func newJobHost(t *testing.T, id string, commands map[string]string) jobHost {
+	t.Parallel()
+	h := jobHost{t, t.TempDir()}
+	record, err := json.Marshal(admission.Job{ID: id, UID: 1000, Coordinators: []string{"unix:" + h.dir + "/none"}})
+	files := map[string]string{
+		"cluster.yaml": "name: any\nguests: [{name: a, memory: 16MiB, kernel: /boot/vmlinuz}]\n", "nodes": "n1\n",
+		"jobs/" + id + "/anchor": "", "jobs/" + id + "/admission.json": string(record),
+	}
+	for name, script := range commands {
+		files[name] = "#!/bin/sh\necho \"$@\" >>" + name + ".calls\n" + script + "\n"
+	}
+	self, selfErr := os.Executable()
+	err = errors.Join(err, selfErr, os.MkdirAll(filepath.Join(h.dir, "jobs", id), 0o755), os.Symlink(self, h.dir+"/fermata"))
+	syscall.ForkLock.RLock() // a child of another test must not inherit a script that is open for writing
+	for name, text := range files {
+		err = errors.Join(err, os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o755))
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+// calls returns the arguments of each call of a command.
+func (h jobHost) calls(command string) []string {
+	text, _ := os.ReadFile(filepath.Join(h.dir, command+".calls")) // it was never called
+	return slices.Collect(strings.Lines(string(text)))
+}
+
+// run runs a job script, and returns its exit status and its notices.
+func (h jobHost) run(script string, variables ...string) (status int, notices string) {
+	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", script)
+	cmd.Dir = h.dir
+	cmd.Env = append(variables, playProgram+"=1", "PATH="+h.dir+":/usr/bin:/bin", "FERMATA_JOBS_DIR="+h.dir+"/jobs")
+	output, err := cmd.StderrPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	for lines := bufio.NewScanner(output); lines.Scan(); {
+		notices += lines.Text() + "\n"
+	}
+	_ = cmd.Wait() // the status says it
+	return cmd.ProcessState.ExitCode(), notices
+}
+
+// runPBSSample runs the sample with the name that PBS gives a job by default.
+func (h jobHost) runPBSSample() (status int, notices string) {
+	sample, err := os.ReadFile("../../configs/pbs/job.sh")
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return h.run(strings.Replace(string(sample), "--time 4h", "--time 4h --patience 0s", 1),
+		"PBS_JOBID=17.head", "PBS_JOBNAME=job.sh", "PBS_O_WORKDIR="+h.dir, "PBS_NODEFILE="+h.dir+"/nodes")
+}
+
+func TestJobRun_NeedsNoOutputOfItsLauncher(t *testing.T) {
+	h := newJobHost(t, "17-head", map[string]string{"pbsdsh": `shift; exec "$@" </dev/null >job.out 2>&1`, "qsub": ""})
+	// The job has no certificate, and finds that out when it turns to the coordinator.
+	if _, notices := h.runPBSSample(); !strings.Contains(notices, "job.pem") {
+		t.Errorf("the job has not tried to reach the coordinator:\n%s", notices)
+	}
+}
+
+func TestJobRun_DoesNotComeBackAfterSIGTERM(t *testing.T) {
+	h := newJobHost(t, "17-head", map[string]string{"pbsdsh": "kill -TERM $PPID; exec cat", "qsub": ""})
+	if status, notices := h.runPBSSample(); status != 75 || len(h.calls("qsub")) > 0 {
+		t.Errorf("status %d, and qsub %q; want 75 and no successor\n%s", status, h.calls("qsub"), notices)
+	}
+}
+
+// timesOutOnce is a command of Slurm whose first call gets no answer.
+const timesOutOnce = `[ "$(wc -l <"$0.calls")" -gt 1 ] || { echo "Socket timed out on send/recv operation" >&2; exit 1; }`
+
+const slurmScript = "exec fermata slurm run cluster.yaml"
+
+func TestSlurmRun_RepeatsCommandsThatTimeOut(t *testing.T) {
+	h := newJobHost(t, "17", map[string]string{"squeue": timesOutOnce, "scontrol": timesOutOnce, "srun": "exit 1"})
+	status, notices := h.run(slurmScript, "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
+	if status != 75 || len(h.calls("srun")) != 1 || len(h.calls("scontrol")) != 2 {
+		t.Errorf("status %d, srun %q, scontrol %q\n%s", status, h.calls("srun"), h.calls("scontrol"), notices)
+	}
+}
+
+func TestSlurmRun_IsRequeuedIfItCannotReadItsComment(t *testing.T) {
+	refuses := `echo "Requested operation is presently disabled" >&2; exit 1`
+	h := newJobHost(t, "17", map[string]string{"squeue": "exit 1", "scontrol": refuses, "srun": ""})
+	status, notices := h.run(slurmScript+" --patience 1s", "SLURM_JOB_ID=17")
+	if status != 75 || len(h.calls("srun")) > 0 || len(h.calls("scontrol")) != 1 {
+		t.Errorf("status %d, srun %q, scontrol %q\n%s", status, h.calls("srun"), h.calls("scontrol"), notices)
+	}
+}
