@@ -54,6 +54,9 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # them. Default: /srv and /boot.
 # allowed_paths: [/srv, /boot, /run/job42]
 
+# The QEMU binary. Default: qemu-system-x86_64 in PATH, otherwise /usr/libexec/qemu-kvm, as on RHEL.
+# qemu: /opt/qemu/bin/qemu-system-x86_64
+
 # The user that QEMU runs as. The agent opens all files for QEMU, so this user needs no
 # permission for them. Do not use root, which would not confine QEMU at all. For KVM,
 # /dev/kvm must belong to a group other than root's, or be open to all users. Default:

@@ -63,6 +63,8 @@ type Agent struct {
 	log         hclog.Logger
 	incarnation string // immutable; drawn anew at every start of the agent
 
+	processors []*api.Processor // set by Run before the agent serves
+
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
 
@@ -165,6 +167,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if p.qemu, err = a.probe(ctx, p.journal); err != nil {
 		return err
 	}
+	a.processors = a.probeProcessors(ctx, p.qemu)
 	if p.jail, err = lifecycle.NewJail(a.cfg.QEMUUser, a.cfg.Cgroup, p.qemu, a.log); err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		MemoryBytes: uint64(a.cfg.MemoryBytes), MemoryFreeBytes: uint64(max(a.host.MemoryFree(), 0)),
 		Cpus: uint32(runtime.NumCPU()), QemuVersion: a.keeper.QEMU.Version.String(), Kernel: kernelRelease(),
 		Kvm: canKVM(), Version: a.cfg.Version, Incarnation: a.incarnation,
-		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU),
+		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU, a.processors),
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 		Jobs: a.cfg.Jobs.Attempts(),
 	}
@@ -62,11 +62,11 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 
 // support returns what specifications can ask of this QEMU: its CPU models and versioned PC
 // machines.
-func support(info probe.Info) *api.QEMUSupport {
+func support(info probe.Info, processors []*api.Processor) *api.QEMUSupport {
 	if len(info.MachineTypes) == 0 {
 		return nil // QEMU could not be probed
 	}
-	out := &api.QEMUSupport{CpuModels: info.CPUModels}
+	out := &api.QEMUSupport{CpuModels: info.CPUModels, Processors: processors}
 	for _, m := range info.MachineTypes {
 		if strings.HasPrefix(m, "pc-") {
 			out.MachineTypes = append(out.MachineTypes, m)

@@ -92,7 +92,11 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, err
 	}
 	r := placement.Restrictions{On: w.On, Nodes: w.Nodes, AntiAffinity: s.AntiAffinity}
-	plan, err := placement.Plan(nodes, guests, s.Policy, r)
+	avoid := secondChoices(s, infos, w.On)
+	plan, err := placement.Plan(nodes, avoiding(guests, avoid), s.Policy, r)
+	if err != nil && len(avoid) > 0 {
+		plan, err = placement.Plan(nodes, guests, s.Policy, r)
+	}
 	if err != nil && len(cordoned) > 0 {
 		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
 	}
@@ -102,9 +106,21 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 	l = Layout{Where: make(map[string]string, len(plan)), Notes: placement.Notes(plan, nodes, guests, s.Policy, r)}
 	for _, a := range plan {
 		l.Where[a.Guest] = a.Node
+		if d, second := avoid[a.Guest][a.Node]; second {
+			l.Notes = append(l.Notes, fmt.Sprintf("guest %s is on node %s, which %s; better nodes have no room for all guests", a.Guest, a.Node, d.text))
+		}
 	}
 	l.Parts = split(s, seen, l.Where, w.Job)
 	return l, joinOutside(s, seen, l.Parts)
+}
+
+// avoiding returns the guests with their second choices added to the nodes that cannot run them.
+func avoiding(guests []placement.Guest, avoid map[string]map[string]drawback) []placement.Guest {
+	guests = slices.Clone(guests)
+	for i, g := range guests {
+		guests[i].Unfit = slices.AppendSeq(slices.Clone(g.Unfit), maps.Keys(avoid[g.Name]))
+	}
+	return guests
 }
 
 // joinOutside assigns each uplink to the first node of the cluster that offers its bridge.

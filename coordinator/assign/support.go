@@ -35,15 +35,21 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 	if can == nil || g.Adopt != "" {
 		return ""
 	}
+	if why := unsuitedProcessor(g, node); why != "" {
+		return why
+	}
 	var lacks []string
 	lack := func(what, wanted string, known []string, closest func(string, []string) string) {
 		if !slices.Contains(known, wanted) {
 			lacks = append(lacks, fmt.Sprintf("%s %s (the closest is %s)", what, wanted, closest(wanted, known)))
 		}
 	}
-	lack("machine type", g.Machine, can.GetMachineTypes(), closestMachine)
-	model, _, _ := strings.Cut(g.CPU, ",")
-	lack("CPU model", model, can.GetCpuModels(), text.Closest)
+	if !g.OpenMachine {
+		lack("machine type", g.Machine, can.GetMachineTypes(), closestMachine)
+	}
+	if model, _, _ := strings.Cut(g.CPU, ","); !g.OpenCPU && model != spec.HostCPU {
+		lack("CPU model", model, can.GetCpuModels(), text.Closest)
+	}
 	if len(lacks) == 0 {
 		return ""
 	}
@@ -65,17 +71,6 @@ func closestMachine(wanted string, known []string) string {
 		return text.Closest(wanted, known)
 	}
 	return best
-}
-
-// machineVersion splits pc-q35-7.2 into pc-q35 and a number that grows with the version.
-func machineVersion(name string) (family string, version int) {
-	i := strings.LastIndexByte(name, '-')
-	if i < 0 {
-		return name, 0
-	}
-	var major, minor int
-	_, _ = fmt.Sscanf(name[i+1:], "%d.%d", &major, &minor) // 0 if it is not a version
-	return name[:i], major*100 + minor
 }
 
 // unfit returns, for each guest, the nodes that do not support its machine.

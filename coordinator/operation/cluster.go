@@ -18,7 +18,7 @@ import (
 
 // CreateCluster registers a cluster without starting it.
 func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterRequest) (c *api.Cluster, err error) {
-	s, canonical, err := spec.Sent(req.GetSpecYaml())
+	s, _, err := spec.Sent(req.GetSpecYaml())
 	if err != nil {
 		return nil, err
 	}
@@ -26,19 +26,28 @@ func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterReques
 		return nil, fault.New(fault.Invalid, "cluster %s: names of the form job-NUMBER-… are reserved for batch jobs", s.Name)
 	}
 	err = r.History.Run(ctx, &api.Operation{Kind: history.Create, Cluster: s.Name}, func(ctx context.Context) (_ history.Result, err error) {
-		c, err = r.create(ctx, s, canonical)
+		c, err = r.create(ctx, s)
 		return history.Result{}, err
 	})
 	return c, err
 }
 
-func (r *Runner) create(ctx context.Context, s *spec.Spec, canonical []byte) (*api.Cluster, error) {
+func (r *Runner) create(ctx context.Context, s *spec.Spec) (*api.Cluster, error) {
 	nodes, err := r.Store.Nodes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
+	if r.keepMachines(ctx, s) { // otherwise the first start decides
+		if err := assign.Settle(s, nodes, assign.Wishes{}); err != nil {
+			return nil, err
+		}
+	}
 	if err := assign.CheckSupport(s, nodes); err != nil {
 		return nil, err
+	}
+	canonical, err := s.Encode()
+	if err != nil {
+		return nil, fault.Wrap(fault.Invalid, err, "")
 	}
 	// Do not claim a cluster that exists, because its automatic checkpoint would give way in vain.
 	switch _, err := r.Store.Cluster(ctx, s.Name); {

@@ -374,14 +374,15 @@ func (r *restart) inspect(ctx context.Context, epoch uint64) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	tg := target{spec: m.Spec, checkpoint: epoch, oldest: r.oldest}
-	if tg.Layout, err = assign.Guests(s, r.seen, assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}); err != nil {
-		return nil, err
-	}
 	images := make(map[string]*api.GuestImage, len(m.Guests))
 	for _, g := range m.Guests {
 		images[g.Name] = record.Image(g)
 		images[g.Name].Checkpoint = record.ID(name, epoch)
+	}
+	assign.FollowImages(s, images)
+	tg := target{spec: m.Spec, checkpoint: epoch, oldest: r.oldest}
+	if tg.Layout, err = assign.Guests(s, r.seen, assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}); err != nil {
+		return nil, err
 	}
 	for i := range tg.Parts {
 		for _, g := range tg.Parts[i].Guests {
@@ -427,7 +428,7 @@ func (r *restart) reconcile(ctx context.Context, then *spec.Spec) error {
 	case err != nil:
 		return err
 	}
-	now, err := spec.Decode("specification of cluster "+c.Name, c.Spec)
+	now, err := spec.Stored(c.Name, c.Spec)
 	if err != nil {
 		return err
 	}

@@ -152,7 +152,13 @@ func (s *start) choose(ctx context.Context) error {
 		return err
 	}
 	s.target.spec = c.Spec
-	if s.target.Layout, err = assign.Guests(guests, s.seen, assign.Wishes{On: s.req.GetOn(), Job: job}); err != nil {
+	wishes := assign.Wishes{On: s.req.GetOn(), Job: job}
+	if assign.Unsettled(guests) {
+		if s.target.spec, err = s.settle(ctx, guests, wishes); err != nil {
+			return err
+		}
+	}
+	if s.target.Layout, err = assign.Guests(guests, s.seen, wishes); err != nil {
 		return err
 	}
 	if err := s.findImages(ctx); err != nil {

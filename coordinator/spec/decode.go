@@ -8,12 +8,17 @@ import (
 	"fermata/protocol/outside"
 )
 
-// Decode decodes and checks a specification. name is the file name for error messages.
+// Decode decodes and checks a specification. name is the file name for error messages. A guest
+// without a machine type or CPU model gets a fixed one. Read, Sent and Stored leave those open.
 //
 // On error, the class is invalid, and errors.As finds a *Problems that lists everything
 // that is wrong.
 func Decode(name string, data []byte) (*Spec, error) {
-	return decodeWhole(&Problems{File: name}, data)
+	s, err := decodeWhole(&Problems{File: name}, data)
+	if err == nil {
+		s.fixDefaults()
+	}
+	return s, err
 }
 
 func decodeWhole(problems *Problems, data []byte) (*Spec, error) {
@@ -68,7 +73,7 @@ func Sent(yaml []byte) (s *Spec, canonical []byte, err error) {
 	case n > MaxBytes:
 		return nil, nil, fault.New(fault.Invalid, "specification: %d bytes, at most %d", n, MaxBytes)
 	}
-	if s, err = Decode("specification", yaml); err != nil {
+	if s, err = decodeWhole(&Problems{File: "specification"}, yaml); err != nil {
 		return nil, nil, err
 	}
 	// Relative paths would refer to the working directory of this process.
@@ -192,7 +197,7 @@ func (s *Spec) decodePolicies(at place) {
 }
 
 // templateKeys are the keys of defaults. A guest can have the same keys.
-var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
+var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "cpu_requested", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
 
 // guestKeys are the keys of one entry of guests.
 var guestKeys = append([]string{"name", "count", "prefix", "adopt"}, templateKeys...)

@@ -49,6 +49,7 @@ type (
 		Accel   string     `yaml:"accel,omitempty"`
 		Machine string     `yaml:"machine,omitempty"`
 		CPU     string     `yaml:"cpu,omitempty"`
+		Asked   string     `yaml:"cpu_requested,omitempty"`
 		Kernel  string     `yaml:"kernel,omitempty"`
 		Initrd  string     `yaml:"initrd,omitempty"`
 		Cmdline string     `yaml:"cmdline,omitempty"`
@@ -153,6 +154,7 @@ func fileGuestOf(g *Guest) fileGuest {
 		Accel:   g.Accel,
 		Machine: g.Machine,
 		CPU:     g.CPU,
+		Asked:   g.RequestedCPU,
 		Kernel:  escape(g.Kernel),
 		Initrd:  escape(g.Initrd),
 		Cmdline: escape(g.Cmdline),
@@ -160,6 +162,12 @@ func fileGuestOf(g *Guest) fileGuest {
 
 		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice,
 		Hooks: g.Hooks, ExcludedMemory: fileRanges(g.ExcludedMemory),
+	}
+	if g.OpenMachine {
+		f.Machine = ""
+	}
+	if g.OpenCPU {
+		f.CPU = ""
 	}
 	for _, d := range g.Disks {
 		disk := fileDisk{

@@ -29,8 +29,12 @@ func SameMachines(now, then *Spec) error {
 			continue
 		}
 		delete(was, is.Name)
-		differ(is.Name, "machine", is.Machine, held.Machine)
-		differ(is.Name, "cpu", is.CPU, held.CPU)
+		if !is.takesMachine(held) {
+			differ(is.Name, "machine", is.Machine, held.Machine)
+		}
+		if !is.takesCPU(held) {
+			differ(is.Name, "cpu", is.CPU, held.CPU)
+		}
 		differ(is.Name, "memory", is.MemoryBytes, held.MemoryBytes)
 		differ(is.Name, "vcpus", is.VCPUs, held.VCPUs)
 		differ(is.Name, "disks", len(is.Disks), len(held.Disks))

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"fermata/coordinator/spec"
 	"fermata/protocol/round"
@@ -41,7 +42,7 @@ defaults:
 guests: [{name: cn001, node: n08}, {name: cn002, node: n09}]
 policies: {guest_timeout: 1h30m, checkpoint: {every: 10m, mtbf: 720h}}
 `)
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(spec.Guest{}, "OpenMachine", "OpenCPU")); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -197,7 +197,7 @@ func RecoveryOf(m *api.RecoveryPolicy) (p Policies, err error) {
 
 // WithRecovery returns the canonical specification with the recovery and fencing policies of p.
 func WithRecovery(canonical []byte, p Policies) ([]byte, error) {
-	s, err := Decode("specification", canonical)
+	s, err := decodeWhole(&Problems{File: "specification"}, canonical)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
 	}

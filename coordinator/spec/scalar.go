@@ -18,12 +18,6 @@ var wordForm = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 // nodeForm matches the names of nodes, as in their certificates.
 var nodeForm = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
-// machineForm matches PC machine types that end in a version.
-var machineForm = regexp.MustCompile(`^pc-(q35|i440fx)-[0-9]+\.[0-9]+(\.[0-9]+)?$`)
-
-// cpuForm matches CPU models without feature flags.
-var cpuForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
-
 // word reads a name inside a cluster.
 func (p place) word() string {
 	s, ok := p.text()
@@ -49,29 +43,6 @@ func (p place) oneOf(words ...string) string {
 	}
 	if ok {
 		p.problem("%s is not one of %s", clip(s), strings.Join(words, ", "))
-	}
-	return s
-}
-
-// machine reads a machine type. It refuses aliases such as q35, because their meaning
-// changes with the version of QEMU, and a checkpoint could then not be restarted.
-func (p place) machine() string {
-	s, ok := p.text()
-	if ok && !machineForm.MatchString(s) {
-		p.problem("%s is not a versioned PC machine type (such as %s)", clip(s), defaultMachine)
-	}
-	return s
-}
-
-// cpu reads a CPU model. It refuses host and max, because they differ from node to node.
-func (p place) cpu() string {
-	s, ok := p.text()
-	switch {
-	case !ok:
-	case s == "host" || s == "max" || s == "base":
-		p.problem("%s depends on the node; name a model (such as %s)", clip(s), defaultCPU)
-	case !cpuForm.MatchString(s):
-		p.problem("%s is not a CPU model", clip(s))
 	}
 	return s
 }

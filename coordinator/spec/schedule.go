@@ -192,7 +192,7 @@ func decodeSent(value any, decode func(place)) error {
 // WithSchedule returns the canonical specification with another schedule. A schedule that does not
 // differ from none is left out, so that earlier versions can read the result.
 func WithSchedule(canonical []byte, schedule Schedule) ([]byte, error) {
-	s, err := Decode("specification", canonical)
+	s, err := decodeWhole(&Problems{File: "specification"}, canonical)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
 	}

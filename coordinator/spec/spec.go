@@ -52,8 +52,8 @@ const (
 	maxSkewBudget  = time.Hour
 )
 
-// Defaults for values that the file omits. The defaults of the machine are constants, never
-// "the newest", because they become part of every checkpoint.
+// Defaults for values that the file omits. Machine type and CPU model are fallbacks for nodes that
+// report nothing better. They never change, because stored specifications may rely on them.
 const (
 	defaultAccel       = "auto"
 	defaultMachine     = "pc-q35-7.2"
@@ -130,7 +130,7 @@ type Guest struct {
 	Name           string
 	Accel          string // kvm, tcg or auto
 	Machine        string // versioned machine type
-	CPU            string // named CPU model
+	CPU            string // CPU model and its flags, separated by commas
 	MemoryBytes    uint64
 	VCPUs          uint32
 	Kernel         string // path on the node; empty: boot from the first disk
@@ -143,6 +143,12 @@ type Guest struct {
 	GuestTool      bool   // the guest has a port for fermata-guest
 	WatchdogDevice bool   // the guest has a device that ends it if it hangs
 	Hooks          *Hooks // nil: none; shared between guests
+
+	// OpenMachine and OpenCPU are set while Machine and CPU are only fallbacks, which the
+	// coordinator replaces by what the nodes offer. Encode omits such values.
+	OpenMachine, OpenCPU bool
+	// RequestedCPU is the file's value if the coordinator has expanded it to CPU, and otherwise empty.
+	RequestedCPU string
 
 	// ExcludedMemory is never read. A restart fills it with zeros. The ranges are whole pages of
 	// guest-physical memory, in the order of the file.

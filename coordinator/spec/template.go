@@ -56,7 +56,7 @@ func patternOf(at place, text string, ok bool) pattern {
 // value in defaults is found again in every entry, but the report lists each problem only
 // once.
 func decodeTemplate(f map[string]place) *template {
-	t := &template{guestBase: Guest{Accel: defaultAccel, Machine: defaultMachine, CPU: defaultCPU, VCPUs: 1}}
+	t := &template{guestBase: Guest{Accel: defaultAccel, VCPUs: 1}}
 	g := &t.guestBase
 	if p, given := f["memory"]; given {
 		t.hasMemory = true // wrong memory is not reported as missing
@@ -68,12 +68,7 @@ func decodeTemplate(f map[string]place) *template {
 	if p, given := f["accel"]; given {
 		g.Accel = p.oneOf("kvm", "tcg", "auto")
 	}
-	if p, given := f["machine"]; given {
-		g.Machine = p.machine()
-	}
-	if p, given := f["cpu"]; given {
-		g.CPU = p.cpu()
-	}
+	g.decodeProcessor(f)
 	if p, given := f["node"]; given {
 		t.nodes = p.nodeNames()
 	}

@@ -131,7 +131,8 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	}
 	cfg := k.machineConfig(g, disks, cards, memDir)
 	if b.image != nil {
-		cfg.Incoming, cfg.PanicDevice = true, b.saved.HasPanicDevice()
+		cfg = cfg.Like(b.saved)
+		cfg.Incoming = true
 	}
 	if err := k.Jobs.AddGuest(g.Spec.Job, memDir); err != nil {
 		return err
@@ -160,7 +161,7 @@ func freshDirectories(dirs ...string) error {
 }
 
 // machineConfig converts the specification of a guest that boots afresh to the driver's
-// configuration. A restored guest gets a panic device only if the saved machine had one.
+// configuration. For a restored guest, see qemu.Config.Like.
 func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.NIC, memDir string) qemu.Config {
 	return qemu.Config{
 		Binary: k.Binary, Name: g.Spec.Name,

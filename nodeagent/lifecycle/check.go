@@ -29,7 +29,7 @@ import (
 // this node are gone. A restart calls it before it destroys a guest. Check changes nothing, does
 // not wait for the cluster's turn and may run concurrently with any other call.
 //
-// It finds every problem that can be found without starting QEMU: guests that do not fit into the
+// It finds every problem that can be found without starting a guest: guests that do not fit into the
 // node's memory or file systems, machines that this QEMU does not support or that differ from the
 // checkpoint's, missing files and bridges, and missing pages. With read_data it also reads all
 // pages, which reveals damaged ones.
@@ -269,8 +269,7 @@ func (c *guestCheck) machine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg.PanicDevice = was.HasPanicDevice()
-	is, err := cfg.Preview(ctx, c.space.memory.freed)
+	is, err := cfg.Like(was).Preview(ctx, c.space.memory.freed)
 	if err != nil {
 		return previewFault(err)
 	}

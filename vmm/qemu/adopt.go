@@ -148,6 +148,11 @@ func fingerprintForeign(ctx context.Context, mon *monitor.Monitor) (d Fingerprin
 	if d.Accel = TCG; kvm {
 		d.Accel = KVM
 	}
+	gap, err := hardware.CPUGap(ctx, mon)
+	if err != nil {
+		return d, err
+	}
+	d.setGap(gap)
 	var size struct {
 		Base    uint64 `json:"base-memory"`
 		Plugged uint64 `json:"plugged-memory"`

@@ -34,7 +34,7 @@ func (c Config) arguments() []string {
 		"-S",
 		"-accel", c.accelArgument(),
 		"-machine", c.Machine + ",memory-backend=" + ramID + ",vmport=off,dump-guest-core=off",
-		"-cpu", c.CPU,
+		"-cpu", c.cpuArgument(),
 		"-smp", c.smpArgument(),
 		"-m", fmt.Sprintf("size=%dM", c.MemoryBytes/mib),
 		"-object", c.memoryObject(),

@@ -27,6 +27,7 @@ import (
 	"path/filepath"
 
 	"fermata/vmm/qcow2"
+	"fermata/vmm/qemu/cpuid"
 	"fermata/vmm/qemu/disk"
 	"fermata/vmm/qemu/probe"
 )
@@ -66,7 +67,7 @@ const (
 // Config specifies a guest's virtual machine and its files on this host. See
 // Fingerprint for the properties that a restored machine must share.
 type Config struct {
-	Binary  string `json:"binary,omitempty"` // default probe.DefaultBinary
+	Binary  string `json:"binary,omitempty"` // default: see probe.Binary
 	Name    string `json:"name"`             // name of the guest: letters, digits, dot, dash, underscore
 	Accel   Accel  `json:"accel"`            // default auto
 	Machine string `json:"machine"`          // versioned machine type, e.g. pc-q35-7.2
@@ -75,6 +76,11 @@ type Config struct {
 	// AllowUnportableCPU permits the models host and max. They differ from host
 	// to host, so a checkpoint may not be restorable elsewhere.
 	AllowUnportableCPU bool `json:"allow_unportable_cpu,omitempty"`
+
+	// SavedGap holds the features of the CPU model that a restored guest lacked when it was
+	// saved; see Like. Launch sets Hidden to those of them that this host would provide.
+	SavedGap cpuid.Gap `json:"saved_gap,omitzero"`
+	Hidden   []string  `json:"hidden,omitempty"`
 
 	MemoryBytes uint64 `json:"memory_bytes"` // a multiple of 1 MiB, at least minMemory
 	VCPUs       int    `json:"vcpus"`

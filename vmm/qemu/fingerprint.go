@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"fermata/vmm"
 	"fermata/vmm/qemu/blockdev"
@@ -23,10 +24,10 @@ type Fingerprint struct {
 	CPU     string `json:"cpu"`
 	Accel   Accel  `json:"accel"`
 
-	// CPUMissing lists the features of the CPU model that the guest lacks because the
-	// accelerator or the host does not provide them; "none" if it lacks none. It is
-	// known only for running machines, and otherwise empty.
+	// CPUMissing and CPULacks are the Words and the Names of a cpuid.Gap: the features of the
+	// CPU model that the guest lacks, "none" if it lacks none, or empty if that is unknown.
 	CPUMissing string `json:"cpu_missing,omitempty"`
+	CPULacks   string `json:"cpu_lacks,omitempty"`
 
 	VCPUs        int      `json:"vcpus"`
 	MemoryBytes  uint64   `json:"memory_bytes"`
@@ -69,8 +70,8 @@ func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 // Compatible returns nil if a guest saved on d can be restarted on host. Otherwise
 // the error wraps vmm.ErrIncompatible and names every difference.
 //
-// All properties must be equal, with two exceptions. Missing CPU features are compared
-// only if both sides know them. The QEMU on host may be newer: versioned machine types
+// All properties must be equal, with two exceptions. The host may have more CPU features;
+// they are compared only if both sides know them. The QEMU on host may be newer: versioned machine types
 // guarantee that it can load the state of an older one, but not the reverse.
 func (d Fingerprint) Compatible(host Fingerprint) error {
 	var p problems
@@ -78,8 +79,8 @@ func (d Fingerprint) Compatible(host Fingerprint) error {
 	same(&p, "machine type", d.Machine, host.Machine)
 	same(&p, "cpu model", d.CPU, host.CPU)
 	same(&p, "accel", d.Accel, host.Accel)
-	if d.CPUMissing != "" && host.CPUMissing != "" {
-		same(&p, "missing cpu features", d.CPUMissing, host.CPUMissing)
+	if lost := host.gap().Beyond(d.gap()); len(lost) > 0 && d.CPU == host.CPU && d.Accel == host.Accel {
+		p.unless(false, "missing cpu features: the guest was saved with %s, which it would not get here", strings.Join(lost, ", "))
 	}
 	same(&p, "vcpus", d.VCPUs, host.VCPUs)
 	same(&p, "memory", d.MemoryBytes, host.MemoryBytes)

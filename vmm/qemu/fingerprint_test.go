@@ -65,7 +65,7 @@ func TestFingerprint_Compatible(t *testing.T) {
 		{"memory", func(d *Fingerprint) { d.MemoryBytes *= 2 }, []string{"memory: saved 67108864, here 134217728"}},
 		{"kernel", func(d *Fingerprint) { d.KernelSHA256 = "" }, []string{"kernel: saved", "here none"}},
 		{"cmdline", func(d *Fingerprint) { d.Cmdline += " debug" }, []string{"cmdline"}},
-		{"missing features", func(d *Fingerprint) { d.CPUMissing = "00000001:ECX=00000001" }, []string{"missing cpu features: saved none"}},
+		{"missing features", func(d *Fingerprint) { d.CPUMissing = "00000001:ECX=00000001" }, []string{"missing cpu features: the guest was saved with pni,"}},
 		{"features unknown", func(d *Fingerprint) { d.CPUMissing = "" }, nil},
 		{"one card less", func(d *Fingerprint) { d.Devices = d.Devices[:4] }, []string{"device 4: saved virtio-net-pci,id=nic-eth1", "here none"}},
 		{"several", func(d *Fingerprint) { d.VCPUs, d.Accel = 1, KVM }, []string{"vcpus", "accel"}},

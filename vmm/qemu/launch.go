@@ -113,7 +113,10 @@ func (c *Config) prepare(ctx context.Context) (probe.Info, error) {
 			c.Save = SaveXen
 		}
 	}
-	return info, c.supportedBy(info)
+	if err := errors.Join(c.supportedBy(info), c.checkPhysBits()); err != nil {
+		return info, err
+	}
+	return info, c.hideFeatures(ctx, info)
 }
 
 // supportedBy reports everything that c requires and the binary lacks. QEMU itself would only

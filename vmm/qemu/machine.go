@@ -170,9 +170,11 @@ func (m *Machine) fingerprint(ctx context.Context) (Fingerprint, error) {
 		return d, err
 	}
 	d.QEMU = version.String()
-	if d.CPUMissing, err = hardware.MissingFeatures(ctx, m.monitor); err != nil {
+	gap, err := hardware.CPUGap(ctx, m.monitor)
+	if err != nil {
 		return d, err
 	}
+	d.setGap(m.state.Config.visibleGap(gap))
 	err = m.owner.refresh(ctx, m.disks, &d)
 	return d, err
 }

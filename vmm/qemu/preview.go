@@ -19,8 +19,8 @@ import (
 // bytes in MemoryDir that will be released before the launch.
 //
 // The result lacks the digests of kernel and initrd, because a restored guest already has
-// them in memory. It also lacks the missing CPU features, which are known only for running
-// machines.
+// them in memory. It has the missing CPU features if c is the result of Like, or if its CPU
+// model has flags.
 func (c Config) Preview(ctx context.Context, freed uint64) (Fingerprint, error) {
 	d, err := c.preview(ctx, freed)
 	if err != nil {
@@ -39,18 +39,25 @@ func (c Config) preview(ctx context.Context, freed uint64) (Fingerprint, error) 
 		return Fingerprint{}, err
 	}
 	if c.Accel == KVM {
-		if err := canOpenKVM(); err != nil {
+		if err := CanOpenKVM(); err != nil {
 			return Fingerprint{}, err
 		}
 	}
 	if err := c.roomForRAM(freed); err != nil {
 		return Fingerprint{}, err
 	}
+	gap, err := c.previewCPU(ctx, info)
+	if err != nil {
+		return Fingerprint{}, err
+	}
 	c.Kernel, c.Initrd = "", ""
-	return c.Fingerprint(info)
+	d, err := c.Fingerprint(info)
+	d.setGap(gap)
+	return d, err
 }
 
-func canOpenKVM() error {
+// CanOpenKVM returns an error unless this process may use /dev/kvm.
+func CanOpenKVM() error {
 	dev, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0)
 	if err != nil {
 		return fmt.Errorf("accel kvm: %w: %w", vmm.ErrUnsupported, err)

@@ -41,9 +41,9 @@ var (
 	// nameForm allows only names that are safe as file names, as QEMU ids and in
 	// QEMU's comma-separated options.
 	nameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`)
-	// machineForm matches a PC machine type with its version. An alias like q35
-	// refers to a different machine after an upgrade of QEMU.
-	machineForm = regexp.MustCompile(`^pc-(q35|i440fx)-[0-9]+\.[0-9]+(\.[0-9]+)?$`)
+	// machineForm matches a PC machine type with its version, which distributions name freely.
+	// An alias like q35 refers to a different machine after an upgrade of QEMU.
+	machineForm = regexp.MustCompile(`^pc-(q35|i440fx)-[A-Za-z0-9][A-Za-z0-9._-]*$`)
 	cpuForm     = regexp.MustCompile(`^[A-Za-z0-9_.-]+(,[+-]?[A-Za-z0-9_.-]+(=[A-Za-z0-9_.-]+)?)*$`)
 )
 

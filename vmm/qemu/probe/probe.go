@@ -3,6 +3,7 @@ package probe
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,9 @@ import (
 // DefaultBinary is the binary that we look up in PATH if none is given.
 const DefaultBinary = "qemu-system-x86_64"
 
+// rhelBinary is where RHEL and its rebuilds install QEMU. We use it if PATH has no DefaultBinary.
+const rhelBinary = "/usr/libexec/qemu-kvm"
+
 // Info lists the features of a QEMU binary.
 type Info struct {
 	Binary       string // absolute path
@@ -32,8 +36,10 @@ type Info struct {
 	HasXenSave   bool              // has the command xen-save-devices-state
 	HasDgram     bool              // supports -netdev dgram
 	HasSandbox   bool              // supports -sandbox, which requires a build with seccomp
+	TCG          Processor         // what guests can have under TCG; empty if the binary lacks it
 
-	file binaryFile
+	file   binaryFile
+	trials *trials
 }
 
 // binaryFile distinguishes a build of a binary from later ones at the same path.
@@ -67,16 +73,16 @@ func Binary(ctx context.Context, name string, known *Info) (Info, error) {
 	if known != nil && known.Binary == path && known.file == file {
 		return *known, nil
 	}
-	info := Info{Binary: path, Aliases: make(map[string]string), file: file}
+	info := Info{Binary: path, Aliases: make(map[string]string), file: file, trials: &trials{}}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	mon, end, err := start(ctx, path)
+	// A binary whose name ends in kvm would prefer KVM.
+	mon, end, err := start(ctx, path, "-machine", "none,accel=tcg:kvm")
 	if err != nil {
 		return Info{}, fmt.Errorf("probe %s: %w", path, err)
 	}
-	defer end()
 	info.Version = mon.Greeting().Version
-	if err := info.ask(ctx, mon); err != nil {
+	if err := end(info.ask(ctx, mon)); err != nil {
 		return Info{}, fmt.Errorf("probe %s: %w", path, err)
 	}
 	return info, nil
@@ -87,19 +93,20 @@ func Binary(ctx context.Context, name string, known *Info) (Info, error) {
 // caller must lock its goroutine to the thread, to keep the thread alive.
 func withUs() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// start starts the binary without a machine, and with a monitor on a socket pair.
-// The caller must call end, which kills the process and waits for it.
+// start starts the binary with a stopped machine, and with a monitor on a socket pair.
+// The caller must call end, which kills the process and waits for it. It returns its
+// argument, with QEMU's last messages added to an error.
 //
 // Preconditions: the caller is locked to its thread until end.
-func start(ctx context.Context, path string) (mon *qmp.Client, end func(), err error) {
+func start(ctx context.Context, path string, machine ...string) (mon *qmp.Client, end func(error) error, err error) {
 	ours, theirs, err := streamPair()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer theirs.Close()
 	var said bytes.Buffer
-	cmd := exec.Command(path, "-machine", "none", "-nodefaults", "-no-user-config", "-display", "none", "-S",
-		"-chardev", "socket,id=qmp,fd=3", "-qmp", "chardev:qmp")
+	cmd := exec.Command(path, append(machine, "-nodefaults", "-no-user-config", "-display", "none", "-S",
+		"-chardev", "socket,id=qmp,fd=3", "-qmp", "chardev:qmp")...)
 	cmd.ExtraFiles = []*os.File{theirs}
 	cmd.SysProcAttr = withUs()
 	cmd.Stderr = &said
@@ -113,10 +120,14 @@ func start(ctx context.Context, path string) (mon *qmp.Client, end func(), err e
 		cmd.Wait()
 		return nil, nil, fmt.Errorf("%w: %s", err, monitor.LastWords(said.Bytes()))
 	}
-	return mon, func() {
+	return mon, func(err error) error {
 		mon.Close()
 		cmd.Process.Kill()
 		cmd.Wait()
+		if err != nil && said.Len() > 0 {
+			return fmt.Errorf("%w: %s", err, monitor.LastWords(said.Bytes()))
+		}
+		return err
 	}, nil
 }
 
@@ -149,16 +160,24 @@ func (i *Info) ask(ctx context.Context, mon *qmp.Client) error {
 			i.Aliases[m.Alias] = m.Name
 		}
 	}
+	var models []definition
+	if err := mon.Execute(ctx, "query-cpu-definitions", nil, &models); err != nil {
+		return err
+	}
+	underKVM := false
+	for _, c := range models {
+		i.CPUModels = append(i.CPUModels, c.Name)
+		underKVM = underKVM || c.Name == "host" && len(c.Unavailable) == 0
+	}
+	if !underKVM {
+		var err error
+		if i.TCG, err = describe(ctx, mon, models, false); err != nil {
+			return err
+		}
+	}
 	var named []struct {
 		Name string `json:"name"`
 	}
-	if err := mon.Execute(ctx, "query-cpu-definitions", nil, &named); err != nil {
-		return err
-	}
-	for _, c := range named {
-		i.CPUModels = append(i.CPUModels, c.Name)
-	}
-	named = nil
 	if err := mon.Execute(ctx, "query-commands", nil, &named); err != nil {
 		return err
 	}
@@ -209,13 +228,17 @@ func hasDgram(ctx context.Context, mon *qmp.Client) (bool, error) {
 	return false, nil
 }
 
+// find returns the path of the binary. If name is empty, it looks in the usual places.
 func find(name string) (string, error) {
-	if name == "" {
-		name = DefaultBinary
+	path, err := exec.LookPath(cmp.Or(name, DefaultBinary))
+	if err == nil {
+		return path, nil
 	}
-	path, err := exec.LookPath(name)
-	if err != nil {
+	if name != "" {
 		return "", fmt.Errorf("find qemu: %w", err)
 	}
-	return path, nil
+	if path, other := exec.LookPath(rhelBinary); other == nil {
+		return path, nil
+	}
+	return "", fmt.Errorf("find qemu: %w, and there is no %s", err, rhelBinary)
 }

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -26,6 +27,9 @@ const binary = "qemu-system-x86_64"
 type Build struct {
 	Lacks     []string // names of block drivers, commands or options, which begin with a small letter
 	Arguments []string // passed to QEMU before all others
+	// Machine, unless empty, is the only versioned PC machine type. It is pc-q35-7.2 under another name
+	// of the same length, such as pc-q35-el9.
+	Machine string
 }
 
 // RHEL refuses the block drivers that are not on the list of Red Hat's build (block_drivers_rw_list in
@@ -76,6 +80,9 @@ func (b Build) write(dir string) error {
 		was, is := []byte(name+"\x00"), []byte(strings.ToUpper(name[:1])+name[1:]+"\x00")
 		program = bytes.ReplaceAll(program, was, is)
 	}
+	if b.Machine != "" {
+		program = onlyMachine(program, b.Machine)
+	}
 	copied := filepath.Join(dir, "bin", binary)
 	script := "#!/bin/sh\nexec env"
 	for _, word := range append(append(append(original.environment, copied), original.arguments...), b.Arguments...) {
@@ -91,6 +98,17 @@ func (b Build) write(dir string) error {
 	return errors.Join(append(errs,
 		os.WriteFile(copied, program, 0o755),
 		os.WriteFile(filepath.Join(dir, binary), []byte(script+" \"$@\"\n"), 0o755))...)
+}
+
+// onlyMachine renames the types of all versioned PC machines in a program; see Build.Machine.
+func onlyMachine(program []byte, name string) []byte {
+	types := regexp.MustCompile(`pc-(q35|i440fx)-[0-9.]+-machine\x00`)
+	return types.ReplaceAllFunc(program, func(was []byte) []byte {
+		if is := name + "-machine\x00"; string(was) == "pc-q35-7.2-machine\x00" && len(is) == len(was) {
+			return []byte(is)
+		}
+		return append([]byte("no"), was[2:]...)
+	})
 }
 
 // command is a way to start QEMU.

@@ -19,13 +19,13 @@ guests:
     vcpus: 0
     accel: fast
     machine: q35
-    cpu: host
+    cpu: max
     node: "no such/node"
     kernel: /vmlinuz
   - name: "d"
     kernel: /vmlinuz
     machine: pc-q35
-    cpu: qemu64,+avx
+    cpu: qemu64,level=7
   - count: 2
     prefix: an-unreasonably-long-prefix-for-the-name-of-any-guest-that-is-x
     memory: 64MiB
