@@ -38,27 +38,15 @@ func (t *Tracker) protect(ref chunkRef, first, n int) error {
 // protectRest protects the chunks that have never been protected. It takes one at a time, because the
 // process cannot map memory during each call.
 func (t *Tracker) protectRest(ctx context.Context) error {
-	for _, r := range t.regions {
-		for ; r.protected < len(r.chunks); r.protected++ {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			ref := chunkRef{r, r.protected}
-			err := ref.locked(func(*chunk) error { return t.protect(ref, 0, r.unitCount(ref.index)) })
-			if err != nil {
+	return t.eachStripe(ctx, func(ctx context.Context, s *stripe) error {
+		return s.each(ctx, s.protected, s.end, func(ref chunkRef, _ *chunk) error {
+			if err := t.protect(ref, 0, s.region.unitCount(ref.index)); err != nil {
 				return err
 			}
-		}
-	}
-	return nil
-}
-
-// locked calls f while the chunk is locked.
-func (ref chunkRef) locked(f func(*chunk) error) error {
-	ch := ref.chunk()
-	ch.mu.Lock()
-	defer ch.mu.Unlock()
-	return f(ch)
+			s.protected++
+			return nil
+		})
+	})
 }
 
 // checkRegistered returns uffd.ErrRevoked if the watchdog has ended the protection of a region.
@@ -92,22 +80,16 @@ func (t *Tracker) exposed(ref chunkRef, ch *chunk, first, n int) (exposed bitmap
 // openExposed treats the units that have lost their protection as written. Shared memory keeps its
 // protection unless the process maps it anew, so it is left out until a cut has found a loss.
 func (t *Tracker) openExposed(ctx context.Context) error {
-	for _, r := range t.regions {
-		if !r.anonymous && !t.lossy.Load() {
-			continue
+	err := t.eachStripe(ctx, func(ctx context.Context, s *stripe) error {
+		if !s.region.anonymous && !t.lossy.Load() {
+			return nil
 		}
-		for i := range r.protected {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			ref := chunkRef{r, i}
-			if err := ref.locked(func(ch *chunk) error { return t.openExposedUnits(ref, ch) }); err != nil {
-				t.fail(err)
-				return err
-			}
-		}
+		return s.each(ctx, s.begin, s.protected, t.openExposedUnits)
+	})
+	if err != nil && ctx.Err() == nil {
+		t.fail(err)
 	}
-	return nil
+	return err
 }
 
 // openExposedUnits opens a chunk if one of its units has lost its protection.
@@ -143,25 +125,15 @@ func (c *Snapshot) verify(ref chunkRef, ch *chunk, first, n int) error {
 
 // verifyRest verifies the chunks that were not swept.
 func (c *Snapshot) verifyRest(ctx context.Context) error {
-	for _, r := range c.tracker.regions {
-		for i := range r.chunks {
-			if ctx.Err() != nil {
-				return context.Cause(ctx)
+	return c.tracker.eachStripe(ctx, func(ctx context.Context, s *stripe) error {
+		return s.each(ctx, s.begin, s.end, func(ref chunkRef, ch *chunk) error {
+			if c.ended.Load() { // the chunk may have met a later cut
+				return nil
 			}
-			ref := chunkRef{r, i}
-			err := ref.locked(func(ch *chunk) error {
-				if c.ended.Load() { // the chunk may have met a later cut
-					return nil
-				}
-				ch.meet(c)
-				err := c.verify(ref, ch, 0, r.unitCount(i))
-				ch.settled = err == nil && !ch.capturing
-				return err
-			})
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+			ch.meet(c)
+			err := c.verify(ref, ch, 0, s.region.unitCount(ref.index))
+			ch.settled = err == nil && !ch.capturing
+			return err
+		})
+	})
 }

@@ -223,12 +223,25 @@ func TestTracker_ContinuesAnInterruptedFirstProtection(t *testing.T) {
 		if err := m.Arm(&impatient{ctx, cancel, 1}, true); !errors.Is(err, context.Canceled) {
 			t.Fatalf("arm: %v, want it interrupted", err)
 		}
-		if got := m.regions[0].protected; got != attempt+1 {
+		if got := m.stripes[0].protected; got != attempt+1 {
 			t.Fatalf("%d chunks are protected after %d attempts", got, attempt+1)
 		}
 		m.fill(0, 1, byte(attempt+1))
 	}
 	check(t, m.checkpoint(nothing, func() { m.fill(0, ownBytes/pageBytes, 7) }))
+}
+
+func TestTracker_DividesLargeMemoryAmongProcessors(t *testing.T) {
+	m := trackOwn(t, true)
+	m.stripes = stripesOf(m.regions, 3)
+	const last = ownBytes/pageBytes - 1
+	m.fill(0, last+1, 1)
+	check(t, m.checkpoint(nothing, func() { m.fill(0, last+1, 2) }))
+	m.mustCheckpoint()
+	if err := m.checkpoint(func() { m.discard(last, 1) }, nothing); !errors.Is(err, ErrExposed) {
+		t.Errorf("checkpoint: %v, want ErrExposed", err)
+	}
+	m.mustCheckpoint()
 }
 
 // procNumber returns the number that follows a label in a file of /proc/self.

@@ -36,7 +36,6 @@ type region struct {
 	chunks []chunk  // the slice itself is immutable
 
 	anonymous bool // the block is not a mapping of a file; immutable
-	protected int  // number of leading chunks that were protected once; owned by the caller of Tracker.Arm
 }
 
 // chunk is the state of one chunk of a region.

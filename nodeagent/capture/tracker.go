@@ -64,6 +64,7 @@ type Tracker struct {
 	fd      *uffd.FD   // immutable
 	budget  *Budget    // immutable
 	regions []*region  // immutable
+	stripes []*stripe  // the slice is immutable
 	served  chan error // gets the error of closing fd, and is closed, when no more faults are handled
 	closing sync.Once
 
@@ -131,6 +132,7 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 
 func (b *Budget) track(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, budget: b, regions: regions, served: make(chan error, 1)}
+	t.stripes = stripesOf(regions, stripeChunks)
 	chunks := 0
 	for _, r := range regions {
 		chunks += len(r.chunks)
@@ -230,9 +232,9 @@ func (t *Tracker) fail(err error) {
 // do. If full is set, the cut takes all memory, not only what was written since the last cut that
 // was kept. If no cut was kept, it always takes all memory.
 //
-// The first time, it takes about 50 ms per GiB (experiments/pause). If it is interrupted, the next call
-// continues from there. Later, its cost is proportional to what was written, plus 3 ms per GiB of
-// anonymous memory.
+// The first time, it takes about 50 ms per GiB (experiments/pause), on several processors if the guest is
+// large. If it is interrupted, the next call continues from there. Later, its cost is proportional to what
+// was written, except that it reads the page tables of anonymous memory.
 //
 // On error either ctx or the tracking has ended. Err tells them apart.
 func (t *Tracker) Arm(ctx context.Context, full bool) error {
