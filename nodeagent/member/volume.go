@@ -72,9 +72,10 @@ func (v *volume) keep() {
 //
 // Concurrency: owned by the worker of the guest's cluster.
 type tracking struct {
-	tracker *capture.Tracker
-	watched int // number by which the watchdog knows the tracker
-	base    baseline
+	tracker  *capture.Tracker
+	holeMark string // see vmm.HolePuncher; from before the tracker existed
+	watched  int    // number by which the watchdog knows the tracker
+	base     baseline
 }
 
 // volumeKey identifies a volume, except for tracked memory. object is the volume's first one.
@@ -102,7 +103,7 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 		case err == nil:
 			mode = round.ModeLive
 			g.volumes = append(g.volumes, &volume{
-				Volume: t.tracker, mode: round.ModeLive, step: stepProtect, base: &t.base, instant: capture.Nothing{},
+				Volume: t.volume(g.Guest), mode: round.ModeLive, step: stepProtect, base: &t.base, instant: capture.Nothing{},
 			})
 		case s.options.Mode == round.ModeLive || ctx.Err() != nil:
 			return fault.Wrap(fault.Invalid, err, "guest %s cannot be captured live", g.Spec.Name)
@@ -176,6 +177,9 @@ func (w *worker) track(ctx context.Context, g *guest.Guest, pauseBudget time.Dur
 			err = g.Owner().StillTrackable(ctx)
 		}
 		if err == nil {
+			err = t.unpunched(ctx, g)
+		}
+		if err == nil {
 			return t, nil
 		}
 		w.rounds.node.Host.Log.Warn("restarting the tracking of writes", "cluster", g.Cluster, "guest", name, "error", err)
@@ -185,6 +189,10 @@ func (w *worker) track(ctx context.Context, g *guest.Guest, pauseBudget time.Dur
 		}
 	}
 	if err := g.Machine.Trackable(ctx); err != nil {
+		return nil, err
+	}
+	mark, err := holeMark(ctx, g)
+	if err != nil {
 		return nil, err
 	}
 	var blocks []capture.Block
@@ -199,7 +207,7 @@ func (w *worker) track(ctx context.Context, g *guest.Guest, pauseBudget time.Dur
 	if err != nil {
 		return nil, err
 	}
-	t := &tracking{tracker: tracker}
+	t := &tracking{tracker: tracker, holeMark: mark}
 	fd, ranges := tracker.Held()
 	if t.watched, err = w.rounds.node.Watchdog.Watch(fd, ranges, pauseBudget+watchdogSlack); err != nil {
 		return nil, errors.Join(err, tracker.Close())
@@ -315,14 +323,20 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 	return v.instant.Close()
 }
 
-// store stores one object of a volume in the repository.
-func (s *session) store(ctx context.Context, g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) error {
-	opt.Refer, opt.Prefer, opt.Hashed = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files(), s.noteHashed(g, o.Kind)
+// putOptions completes the options with which an object of a volume is stored.
+func (s *session) putOptions(g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) repository.PutOptions {
+	opt.Refer, opt.Prefer = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files()
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
 		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData
 	}
-	image, err := s.writer.PutImage(ctx, o.Source, opt)
+	return opt
+}
+
+// store stores one object of a volume in the repository.
+func (s *session) store(ctx context.Context, g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) error {
+	opt.Hashed = s.noteHashed(g, o.Kind)
+	image, err := s.writer.PutImage(ctx, o.Source, s.putOptions(g, v, o, opt))
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"fermata/vmm"
+	"fermata/vmm/qemu/hardware"
 	"fermata/vmm/qemu/ramblock"
 	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
@@ -19,8 +20,8 @@ var oldestTracked = qmp.Version{Major: 7, Minor: 2}
 // QEMU. Otherwise it returns all reasons, each with a remedy, and the error wraps
 // vmm.ErrUntrackable.
 //
-// We do not see writes that bypass QEMU's page tables, nor pages that are removed
-// from the memory file. They would corrupt a checkpoint silently.
+// We do not see writes that bypass QEMU's page tables, nor pages that a guest removes
+// from its memory file by itself. They would corrupt a checkpoint silently.
 func (m *Machine) Trackable(ctx context.Context) error {
 	var errs []error
 	refuse := func(err error) {
@@ -32,7 +33,7 @@ func (m *Machine) Trackable(ctx context.Context) error {
 	if slices.ContainsFunc(memory, vmm.Memory.OfProcess) {
 		refuse(uffd.ProbeAnonymous())
 	}
-	if slices.ContainsFunc(memory, func(mem vmm.Memory) bool { return !mem.OfProcess() }) {
+	if slices.ContainsFunc(memory, isShared) {
 		refuse(uffd.ProbeShared())
 	}
 	for _, mem := range memory {
@@ -53,4 +54,19 @@ func (m *Machine) Trackable(ctx context.Context) error {
 		refuse(err)
 	}
 	return errors.Join(errs...)
+}
+
+func isShared(mem vmm.Memory) bool { return !mem.OfProcess() }
+
+// HoleMark implements vmm.HolePuncher. Only adopted machines have balloons. What they remove from anonymous
+// memory shows in the page tables.
+func (m *Machine) HoleMark(ctx context.Context) (string, error) {
+	if m.state.Foreign == nil || !slices.ContainsFunc(m.devices.Memory, isShared) {
+		return "", nil
+	}
+	mark, err := hardware.BalloonMark(ctx, m.monitor)
+	if err != nil {
+		return "", fmt.Errorf("check the balloon of guest %s: %w", m.Name(), err)
+	}
+	return mark, nil
 }
