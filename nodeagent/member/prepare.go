@@ -99,6 +99,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 			return next, err
 		}
 	}
+	if err := s.refuseLongPauses(ctx); err != nil {
+		return next, err
+	}
 	if err := s.arm(ctx, round.ModeStop); err != nil {
 		return next, err
 	}
