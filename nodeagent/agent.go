@@ -1,16 +1,3 @@
-// Package nodeagent is the agent that runs the guests of one node. It obeys one coordinator at a
-// time, and it keeps its promises even if the coordinator or the agent itself dies.
-//
-// This package assembles the agent and serves its gRPC calls. The packages below do the work; each
-// imports only packages further down the list:
-//
-//	lifecycle   creates, restores, releases and destroys guests
-//	member      takes part in checkpoint rounds
-//	lazydisk    looks after disks that are still being copied
-//	wire        connects guests to each other and to the outside world
-//	guest       knows the guests and monitors their state
-//	hostfile    opens the files of this node that specifications name
-//	storage     opens the repository
 package nodeagent
 
 import (

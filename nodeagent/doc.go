@@ -1,0 +1,35 @@
+// Package nodeagent is the agent that runs the guests of one node. It obeys one coordinator at a
+// time, and it keeps its promises even if the coordinator or the agent itself dies.
+//
+// This package assembles the agent and serves its gRPC calls. The packages below do the work; each
+// imports only packages further down the list:
+//
+//	lifecycle   creates, restores, releases and destroys guests
+//	member      takes part in checkpoint rounds
+//	lazydisk    looks after disks that are still being copied
+//	wire        connects guests to each other and to the outside world
+//	guest       knows the guests and monitors their state
+//	hostfile    opens the files of this node that specifications name
+//	storage     opens the repository
+//
+// They use these packages:
+//
+//	capture     captures memory and disks as of one instant, live or by copying
+//	pacer       throttles storing while guests lack processors
+//	hooks       runs a guest's commands and freezes its file systems around a cut
+//	diskmatch   compares the disks of an adopted QEMU with a checkpoint
+//	fabric      is the Ethernet switch between guests
+//	fencer      isolates or ends guests whose lease has expired
+//	basecache   keeps the node's copies of stored base images
+//	lazyfile    is a local file that fetches its missing blocks
+//	journal     stores the node's promises
+//	admission   records which batch jobs may have guests here
+//	account     looks up users
+//	cgroup      moves processes into control groups
+//
+// Three packages run as processes of their own, and contain the agent's client:
+//
+//	dataplane   runs the fabric, and outlives the agent
+//	filler      serves lazy files to QEMU, and outlives the agent
+//	watchdog    resumes paused guests if the agent dies or hangs
+package nodeagent
