@@ -45,18 +45,3 @@ func readIfThere(path string, into any) error {
 	}
 	return Read(path, into)
 }
-
-// CertificatesHere lists the certificate files that the daemons of this machine use. It ignores
-// configuration files that it cannot read, because the daemons themselves report those.
-func CertificatesHere() (paths []string) {
-	var a Agent
-	var c Coordinator
-	_ = Read(AgentPath, &a)
-	_ = Read(coordinatorPath, &c)
-	for _, path := range []string{a.Certificate, a.CA, c.Certificate, c.CA} {
-		if path != "" {
-			paths = append(paths, path)
-		}
-	}
-	return paths
-}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -215,20 +214,9 @@ func tryRepository(ctx context.Context, cfg repository.Config, key config.Key, i
 	return err
 }
 
-// existing returns path or, if that is missing, the nearest directory above it that exists.
-func existing(path string) string {
-	for {
-		_, err := os.Stat(path)
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) || path == filepath.Dir(path) {
-			return path
-		}
-		path = filepath.Dir(path)
-	}
-}
-
 // writable returns a problem unless this user can write to a directory, or create it.
 func writable(dir string) error {
-	dir = existing(dir)
+	dir = doctor.Existing(dir)
 	info, err := os.Stat(dir)
 	if err == nil && !info.IsDir() {
 		return fmt.Errorf("%s is not a directory", dir)
@@ -241,7 +229,7 @@ func writable(dir string) error {
 
 // fileSystemOf describes the file system on which a directory is, or would be created. Its type is 0 if unknown.
 func fileSystemOf(dir string) (st unix.Statfs_t) {
-	_ = unix.Statfs(existing(dir), &st) // writable reports the reason
+	_ = unix.Statfs(doctor.Existing(dir), &st) // writable reports the reason
 	return st
 }
 

@@ -1,18 +1,24 @@
 // Package doctor checks whether this machine can run Fermata, and suggests how to fix
 // each problem.
 //
-// It changes nothing. Where possible, it tries a system call or a program instead of
-// trusting version numbers.
+// It leaves nothing behind. It tries what a node does instead of trusting version numbers:
+// single system calls, and the whole life of a guest in a private installation (trial.go).
 package doctor
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/render"
 )
 
@@ -92,32 +98,38 @@ type Config struct {
 	// Root is a directory that replaces / when files below /proc, /sys and /dev are
 	// read. Tests set it.
 	Root string
-	// QEMU is the QEMU binary. Empty selects qemu-system-x86_64.
+	// QEMU is the QEMU binary. Empty selects that of Agent, or else the default.
 	QEMU string
 	// BootKernel is a kernel that the KVM check boots. If it is empty, the check only
 	// looks for a usable /dev/kvm.
 	BootKernel string
 	// Certificates lists the certificate files whose expiry is checked.
 	Certificates []string
+
+	// Agent is the configuration of this node's agent, or the zero value.
+	Agent config.Agent
+	// Program is the fermata binary that runs the daemons of the trial. If it is empty, no guest is tried.
+	Program string
 }
 
 // Run runs all checks. It returns an error only if ctx ends.
 func Run(ctx context.Context, cfg Config) (Report, error) {
+	cfg.QEMU = cmp.Or(cfg.QEMU, cfg.Agent.QEMU)
 	m := machine{Config: cfg}
-	report := Report{OK: true}
-	report.Host, _ = os.Hostname() // only informative, so an error does not matter
+	var checks []Check
 	for _, check := range m.checks() {
 		if err := ctx.Err(); err != nil {
 			return Report{}, fmt.Errorf("check %s: %w", check.name, context.Cause(ctx))
 		}
-		found := check.run(ctx)
-		report.Checks = append(report.Checks, Check{
-			Name: check.name, Required: check.required,
-			Status: found.status, Found: found.text, Remedy: found.remedy,
-		})
+		checks = append(checks, check.run(ctx).check(check.name, check.required))
 	}
-	report.OK = len(report.Failed()) == 0
-	return report, nil
+	if cfg.Program != "" && NewReport(checks).OK {
+		checks = append(checks, m.try(ctx)...)
+	}
+	if err := ctx.Err(); err != nil {
+		return Report{}, fmt.Errorf("try a guest: %w", context.Cause(ctx))
+	}
+	return NewReport(checks), nil
 }
 
 // machine is the machine to check; its methods are the checks.
@@ -139,6 +151,10 @@ type finding struct {
 	remedy string
 }
 
+func (f finding) check(name string, required bool) Check {
+	return Check{Name: name, Required: required, Status: f.status, Found: f.text, Remedy: f.remedy}
+}
+
 func ok(format string, args ...any) finding {
 	return finding{status: OK, text: fmt.Sprintf(format, args...)}
 }
@@ -156,7 +172,7 @@ func (m machine) checks() []check {
 		return func(context.Context) finding { return f() }
 	}
 	return []check{
-		{"kernel", true, quick(m.kernel)},
+		{"kernel", false, quick(m.kernel)},
 		{"privileges", true, quick(privileges)},
 		{"qemu", true, m.qemu},
 		{"kvm", false, m.kvm},
@@ -178,4 +194,15 @@ func (m machine) checks() []check {
 func (m machine) read(path string) (string, error) {
 	data, err := os.ReadFile(filepath.Join(m.Root, path))
 	return strings.TrimSpace(string(data)), err
+}
+
+// Existing returns path or, if that is missing, the nearest directory above it that exists.
+func Existing(path string) string {
+	for {
+		_, err := os.Stat(path)
+		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) || path == filepath.Dir(path) {
+			return path
+		}
+		path = filepath.Dir(path)
+	}
 }

@@ -1,50 +1,21 @@
 package doctor
 
 import (
-	"fmt"
 	"os"
 	"runtime"
-	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/vmm/uffd"
 )
 
-// minKernel is the first version of Linux in which userfaultfd can write-protect shared
-// memory (commit b1f9e8768, Linux 5.19).
-var minKernel = [2]int{5, 19}
-
+// kernel only reports the release. Distributions add and remove features, so other checks try them.
 func (m machine) kernel() finding {
 	release, err := m.read("/proc/sys/kernel/osrelease")
 	if err != nil {
 		return fail("mount /proc", "unknown: %v", err)
 	}
-	version, known := kernelVersion(release)
-	if !known {
-		return warn("", "cannot parse the version %s", release)
-	}
-	if version[0] < minKernel[0] || version[0] == minKernel[0] && version[1] < minKernel[1] {
-		return fail(fmt.Sprintf("install Linux %d.%d or later", minKernel[0], minKernel[1]), "%s", release)
-	}
 	return ok("%s", release)
-}
-
-// kernelVersion returns the first two numbers of a kernel release.
-func kernelVersion(release string) (v [2]int, known bool) {
-	parts := strings.SplitN(release, ".", 3)
-	if len(parts) < 2 {
-		return v, false
-	}
-	minor := parts[1]
-	if i := strings.IndexFunc(minor, func(r rune) bool { return r < '0' || r > '9' }); i >= 0 {
-		minor = minor[:i]
-	}
-	var err1, err2 error
-	v[0], err1 = strconv.Atoi(parts[0])
-	v[1], err2 = strconv.Atoi(minor)
-	return v, err1 == nil && err2 == nil
 }
 
 func privileges() finding {
@@ -55,10 +26,16 @@ func privileges() finding {
 }
 
 func (m machine) userfaultfd() finding {
-	if err := uffd.Probe(); err != nil {
-		return fail("install Linux 5.19 or later and run as root; without userfaultfd, guests cannot be captured live", "%v", err)
+	switch shared, anonymous := uffd.ProbeShared(), uffd.ProbeAnonymous(); {
+	case shared == nil && anonymous == nil:
+		return ok("write protection of shared and anonymous memory")
+	case shared == nil:
+		return ok("write protection of shared memory only")
+	case anonymous == nil:
+		return ok("write protection of anonymous memory only")
+	default:
+		return fail(anonymous.Error(), "no write protection, so guests cannot be captured live")
 	}
-	return ok("write protection of shared memory")
 }
 
 // ptrace checks whether a process may trace another one that is not its child.

@@ -21,18 +21,25 @@ const (
 // sharedMemory checks the tmpfs for the guests' memory. The agent must be able to map this
 // memory, and the kernel to write-protect it, which not every file system allows.
 func (m machine) sharedMemory() finding {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(filepath.Join(m.Root, shmDir), &fs); err != nil {
-		return fail("mount a tmpfs on "+shmDir, "%s: %v", shmDir, err)
+	dir := shmDir
+	if m.Agent.MemoryDir != "" {
+		dir = Existing(m.Agent.MemoryDir)
 	}
-	if fs.Type != unix.TMPFS_MAGIC {
-		return fail("mount a tmpfs on "+shmDir+": guest memory on another filesystem cannot be write-protected",
-			"%s is not a tmpfs", shmDir)
+	const remedy = "mount a tmpfs on " + shmDir + ", and set memory_dir to a directory below it"
+	var fs unix.Statfs_t
+	if err := unix.Statfs(filepath.Join(m.Root, dir), &fs); err != nil {
+		return fail(remedy, "%s: %v", dir, err)
+	}
+	if fs.Type != unix.TMPFS_MAGIC && fs.Type != unix.HUGETLBFS_MAGIC {
+		return fail(remedy, "%s is neither a tmpfs nor a hugetlbfs", dir)
+	}
+	if fs.Blocks == 0 {
+		return ok("%s has no limit of its own", dir)
 	}
 	size, free := fs.Blocks*uint64(fs.Bsize), fs.Bavail*uint64(fs.Bsize)
-	text := fmt.Sprintf("%s free of %s on %s", render.Bytes(free), render.Bytes(size), shmDir)
+	text := fmt.Sprintf("%s free of %s on %s", render.Bytes(free), render.Bytes(size), dir)
 	if free < littleMemory {
-		return warn("enlarge it (mount -o remount,size=… "+shmDir+"): it holds the memory of all guests", "%s", text)
+		return warn("enlarge it (mount -o remount,size=…): it holds the memory of all guests", "%s", text)
 	}
 	return ok("%s", text)
 }
@@ -80,8 +87,7 @@ func (m machine) memInfo() (map[string]uint64, error) {
 	return info, nil
 }
 
-// swap warns of swap areas, because a tmpfs page that is swapped out loses its write
-// protection, and swapping pages in prolongs the pause.
+// swap warns of swap areas, because a checkpoint has to wait for pages that are swapped out.
 func (m machine) swap() finding {
 	text, err := m.read("/proc/swaps")
 	if err != nil {
@@ -91,6 +97,6 @@ func (m machine) swap() finding {
 	if areas <= 0 {
 		return ok("none")
 	}
-	return warn("turn it off (swapoff -a): guest memory on tmpfs can be swapped out, so pauses become longer and live capture is refused",
+	return warn("checkpoints stay live, but take longer if guest memory is swapped out; to avoid that, run swapoff -a",
 		"%d swap areas", areas)
 }

@@ -1,7 +1,10 @@
 package machine
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,7 +14,9 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/doctor"
+	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
@@ -20,16 +25,22 @@ import (
 func newDoctorCommand(env *app.Env) *cobra.Command {
 	var cfg doctor.Config
 	var format render.Format
-	var certs string
+	var certs, dir string
+	var noGuest bool
 	c := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this machine for problems and suggest fixes",
 		Long: `Check whether this machine can run a node, and say how to fix each problem. If a
-check is marked fail!, no node agent can run here, and the exit status is 7
-(unavailable).
+check is marked fail!, a daemon cannot work here, and the exit status is 7
+(unavailable). Run the command as root. It works beside running daemons.
 
-The command also checks when certificates expire: those in the directory --certs
-and those named in the configuration files of this machine's daemons.`,
+The command launches a small guest, takes checkpoints and restarts it. For that,
+it starts an agent of its own with the settings in agent.yaml, and removes
+everything afterwards. This takes a few seconds; --no-guest leaves it out.
+
+For agent.yaml and coordinator.yaml, it makes the checks of "fermata agent
+--check" and "fermata coordinator --check". It also checks when certificates
+expire: those in the directory --certs and those that the daemons use.`,
 		Example: `  fermata doctor
   fermata doctor --boot-kernel /boot/vmlinuz-$(uname -r)
   fermata doctor -o json | jq '.checks[] | select(.status != "ok")'`,
@@ -40,35 +51,84 @@ and those named in the configuration files of this machine's daemons.`,
 					return fault.Wrap(fault.NotFound, err, "--boot-kernel")
 				}
 			}
-			cfg.Certificates = certificatesOf(certs)
+			if _, err := os.Stat(dir); err != nil && c.Flags().Changed("dir") {
+				return fault.Wrap(fault.NotFound, err, "--dir")
+			}
+			if c.Flags().Changed("dir") && !c.Flags().Changed("certs") {
+				certs = dir
+			}
+			// The checks of the daemons report files that cannot be read.
+			var coordinator config.Coordinator
+			_ = config.Read(filepath.Join(dir, "coordinator.yaml"), &coordinator)
+			_ = config.Read(filepath.Join(dir, "agent.yaml"), &cfg.Agent)
+			cfg.Certificates = certificatesOf(certs, cfg.Agent, coordinator)
+			if !noGuest {
+				var err error
+				if cfg.Program, err = os.Executable(); err != nil {
+					return fmt.Errorf("find the fermata binary: %w", err)
+				}
+			}
+			if env.Terminal && !noGuest {
+				env.Notice("checking this machine with a small guest")
+			}
+			env.OnInterrupt("the guest of the trial is removed")
 			report, err := doctor.Run(c.Context(), cfg)
 			if err != nil {
-				return fmt.Errorf("check this machine: %w", err)
+				return app.Cause(c.Context(), fmt.Errorf("check this machine: %w", err))
+			}
+			report = doctor.NewReport(append(report.Checks, daemonChecks(c.Context(), dir)...))
+			if err := c.Context().Err(); err != nil {
+				return app.Cause(c.Context(), err)
 			}
 			if err := render.Write(env.Stdout, format, report); err != nil {
 				return err
 			}
 			if failed := report.Failed(); len(failed) > 0 {
-				return fault.New(fault.Unavailable, "check this machine: no node agent can run here until these checks pass: %s", strings.Join(failed, ", "))
+				daemon := "node agent"
+				if strings.HasPrefix(failed[0], "coordinator.") { // these checks come last
+					daemon = "coordinator"
+				}
+				return fault.New(fault.Unavailable, "check this machine: no %s can run here until these checks pass: %s",
+					daemon, strings.Join(failed, ", "))
 			}
 			return nil
 		},
 	}
-	c.Flags().StringVar(&cfg.QEMU, "qemu", "", "QEMU `binary` (default qemu-system-x86_64)")
+	c.Flags().StringVar(&cfg.QEMU, "qemu", "", "QEMU `binary` (default: that of the agent)")
 	c.Flags().StringVar(&cfg.BootKernel, "boot-kernel", "", "kernel `file` to boot under KVM as a test")
 	c.Flags().StringVar(&certs, "certs", certsDir(env), "certificate `directory`")
+	c.Flags().StringVar(&dir, "dir", remote.ConfigDir, "config `directory`")
+	c.Flags().BoolVar(&noGuest, "no-guest", false, "do not try a guest")
 	verb.Format(c, &format)
 	return c
 }
 
+// daemonChecks checks the configuration of each daemon that has one in dir.
+func daemonChecks(ctx context.Context, dir string) (all []doctor.Check) {
+	for _, d := range []struct {
+		name  string
+		check func(context.Context, string) []doctor.Check
+	}{{"agent", daemon.CheckAgent}, {"coordinator", daemon.CheckCoordinator}} {
+		path := filepath.Join(dir, d.name+".yaml")
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		for _, c := range d.check(ctx, path) {
+			c.Name = d.name + "." + c.Name
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
 // certificatesOf lists the certificate files in dir and those that the daemons of this
-// machine use.
-func certificatesOf(dir string) []string {
+// machine use. It leaves out the one for etcd, which another authority has issued.
+func certificatesOf(dir string, a config.Agent, c config.Coordinator) []string {
 	paths, _ := filepath.Glob(filepath.Join(dir, "*.crt")) // fails only if dir contains a malformed pattern
-	for _, path := range config.CertificatesHere() {
-		if !slices.Contains(paths, path) {
+	for _, path := range []string{a.Certificate, a.CA, c.Certificate, c.CA} {
+		if path != "" && !slices.Contains(paths, path) {
 			paths = append(paths, path)
 		}
 	}
-	return paths
+	return slices.DeleteFunc(paths, func(path string) bool { return path == c.Etcd.Certificate && path != c.Certificate })
 }
