@@ -132,7 +132,7 @@ func (m *member) save() {
 func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 	repo := m.agent.repo.Within(ctx, 0)
 	if m.agent.cfg.Shared == nil {
-		if err := repo.Refresh(ctx); err != nil {
+		if err := repo.RefreshFor(ctx, id.Cluster); err != nil {
 			return nil, err
 		}
 	}

@@ -111,6 +111,20 @@ func (c *Catalog) Manifest(_ context.Context, cluster string, epoch uint64) (*ma
 	}
 }
 
+// Newest returns the newest manifest of a cluster that can be read, or nil.
+func (c *Catalog) Newest(cluster string) (*manifest.Manifest, error) {
+	l, err := c.list(cluster)
+	if err != nil {
+		return nil, err
+	}
+	for _, epoch := range slices.Backward(l.unread) {
+		if rec, _ := c.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch}); rec.Manifest != nil {
+			return rec.Manifest, nil
+		}
+	}
+	return nil, nil
+}
+
 // LastEpoch returns the highest epoch that has an outcome, or 0 if none has. Deleted and
 // aborted epochs count, because an epoch is never used again.
 func (c *Catalog) LastEpoch(_ context.Context, cluster string) (uint64, error) {

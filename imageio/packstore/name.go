@@ -3,6 +3,7 @@ package packstore
 import (
 	"context"
 	"fmt"
+	"math"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -113,24 +114,48 @@ func parseName(name string) (File, bool) {
 
 // List returns all files of the store.
 func (s *Store) List(ctx context.Context) ([]File, error) {
-	var all []File
+	part, err := s.ListPart(ctx, 0, math.MaxInt)
+	return part.Files, err
+}
+
+// Part is the files in some of the directories of a Store.
+type Part struct {
+	Files []File
+	Next  int // where the next part begins
+
+	skipped map[string]bool // directories
+}
+
+// Covers reports whether the part has the files of a pack, if there are any.
+func (p Part) Covers(id pack.ID) bool { return !p.skipped[id.String()[:shardDigits]] }
+
+// ListPart lists directories until it has at least the wanted number of files, or all. from is 0, or the Next of an
+// earlier part.
+func (s *Store) ListPart(ctx context.Context, from, wanted int) (Part, error) {
 	shards, err := s.files.List(s.dir())
 	if err != nil {
-		return nil, err
+		return Part{}, err
 	}
-	for _, shard := range shards {
+	part := Part{skipped: map[string]bool{}}
+	for i := range shards {
+		shard := shards[(from+i)%len(shards)]
+		if len(part.Files) >= wanted {
+			part.skipped[shard] = true
+			continue
+		}
 		if err := ctx.Err(); err != nil {
-			return nil, err
+			return Part{}, err
 		}
 		names, err := s.files.List(filepath.Join(s.dir(), shard))
 		if err != nil {
-			return nil, err
+			return Part{}, err
 		}
 		for _, name := range names {
 			if f, ok := parseName(name); ok && strings.HasPrefix(name, shard) {
-				all = append(all, f)
+				part.Files = append(part.Files, f)
 			}
 		}
+		part.Next = (from + i + 1) % len(shards)
 	}
-	return all, nil
+	return part, nil
 }

@@ -61,6 +61,22 @@ func (img *Image) Leaves(yield func(object.ID) bool) {
 	}
 }
 
+// Complete reports whether the index still has all packs of img, so that it can be a Base.
+func (img *Image) Complete() bool {
+	seen := map[uint32]bool{}
+	for _, branch := range img.branches {
+		for _, l := range branch {
+			for _, ordinal := range l.packs {
+				if !seen[ordinal] && !img.r.index.Has(img.r.index.PackID(ordinal)) {
+					return false
+				}
+				seen[ordinal] = true
+			}
+		}
+	}
+	return true
+}
+
 // set replaces leaf i, for which put.reserve has made room.
 func (img *Image) set(i int, l leaf) { img.branches[i/object.Fanout][i%object.Fanout] = l }
 

@@ -1,7 +1,10 @@
 package repository
 
 import (
+	"maps"
+	"slices"
 	"sync"
+	"sync/atomic"
 
 	"fermata/imageio/index"
 	"fermata/imageio/pack"
@@ -20,6 +23,11 @@ type indexRoom struct {
 	learnt   *sync.Cond      // on mu; signalled when learning decreases
 	learning int             // guarded by mu; objects being added, some of which the index counts already
 	declined map[pack.ID]int // guarded by mu; numbers of objects of the packs that did not fit
+
+	// extras are the packs in the index that no round has used or asked for; guarded by mu.
+	extras   map[pack.ID]bool
+	expected map[string][]string // guarded by mu; by cluster; see Repository.Expect
+	nextPart atomic.Int64        // where the next listing of packs begins
 }
 
 func newIndexRoom(bytes int64) *indexRoom {
@@ -27,7 +35,8 @@ func newIndexRoom(bytes int64) *indexRoom {
 	if bytes > 0 {
 		limit = max(1, limit)
 	}
-	m := &indexRoom{limit: limit, declined: map[pack.ID]int{}}
+	m := &indexRoom{limit: limit, declined: map[pack.ID]int{}, extras: map[pack.ID]bool{}}
+	m.expected = map[string][]string{}
 	m.learnt = sync.NewCond(&m.mu)
 	return m
 }
@@ -49,13 +58,13 @@ func (m *indexRoom) worthReading(id pack.ID, known int) bool {
 
 // learn adds a pack to the index if it fits. While other packs are being added, some of their
 // objects count twice, so learn waits for them before it declines a pack.
-func (m *indexRoom) learn(x *index.Index, id pack.ID, objects []pack.Object) {
+func (m *indexRoom) learn(x *index.Index, id pack.ID, objects []pack.Object) (fits bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for m.limit > 0 && x.Len()+m.learning+len(objects) > m.usable() {
 		if m.learning == 0 {
 			m.declined[id] = len(objects)
-			return
+			return false
 		}
 		m.learnt.Wait()
 	}
@@ -66,9 +75,71 @@ func (m *indexRoom) learn(x *index.Index, id pack.ID, objects []pack.Object) {
 	m.mu.Lock()
 	m.learning -= len(objects)
 	m.learnt.Broadcast()
+	return true
 }
 
-// forget forgets declined packs that are no longer usable.
+// decline notes that a pack was not read, because one with so many objects did not fit.
+func (m *indexRoom) decline(id pack.ID, objects int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.declined[id] = objects
+}
+
+func (m *indexRoom) anyDeclined(ids []pack.ID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(ids, func(id pack.ID) bool { return m.declined[id] > 0 })
+}
+
+func (m *indexRoom) addExtra(id pack.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.extras[id] = true
+}
+
+// adopt notes that a round uses packs, so that they are no extras.
+func (m *indexRoom) adopt(ids []pack.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		delete(m.extras, id)
+	}
+}
+
+func (m *indexRoom) extraCount() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.extras)
+}
+
+// takeExtras returns the extras, which the caller removes from the index.
+func (m *indexRoom) takeExtras() []pack.ID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer clear(m.extras)
+	return slices.Collect(maps.Keys(m.extras))
+}
+
+// maxExpected bounds the clusters in expected, because some never take a checkpoint. A node runs far fewer at a time.
+const maxExpected = 256
+
+func (m *indexRoom) expect(cluster string, packs []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.expected) >= maxExpected {
+		clear(m.expected)
+	}
+	m.expected[cluster] = packs
+}
+
+func (m *indexRoom) takeExpected(cluster string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer delete(m.expected, cluster)
+	return m.expected[cluster]
+}
+
+// forget forgets declined packs and extras that are not known to be usable.
 func (m *indexRoom) forget(usable map[pack.ID]bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -77,6 +148,7 @@ func (m *indexRoom) forget(usable map[pack.ID]bool) {
 			delete(m.declined, id)
 		}
 	}
+	maps.DeleteFunc(m.extras, func(id pack.ID, _ bool) bool { return !usable[id] })
 }
 
 // IndexUse is the memory use of the deduplication index.

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fermata/imageio/catalog"
+	"fermata/imageio/index"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
@@ -109,6 +110,17 @@ func (r *Repository) NewCopier(ctx context.Context, e manifest.Round) (*Writer, 
 	if err := r.Refresh(ctx); err != nil {
 		return nil, err
 	}
+	return r.newCopier(e)
+}
+
+// NewSelfContainedCopier is like NewCopier, but its Writer relies on no pack of another round.
+func (r *Repository) NewSelfContainedCopier(e manifest.Round) (*Writer, error) {
+	apart := *r
+	apart.index, apart.room, apart.references = index.New(), newIndexRoom(0), &referencePacks{}
+	return apart.newCopier(e)
+}
+
+func (r *Repository) newCopier(e manifest.Round) (*Writer, error) {
 	w, err := r.NewWriter(WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: catalog.Copier})
 	if err != nil {
 		return nil, err
@@ -178,16 +190,18 @@ func (w *Writer) result(ctx context.Context, used map[uint32]struct{}) (Result, 
 	w.mu.Lock()
 	res := Result{StoredBytes: w.stored, NewUniqueBytes: w.unique, NewPacks: len(w.own)}
 	var old []string
+	var relied []pack.ID
 	for ordinal := range used {
 		id := w.r.index.PackID(ordinal)
 		if _, own := w.own[id]; !own {
-			old = append(old, id.String())
+			old, relied = append(old, id.String()), append(relied, id)
 		}
 	}
 	for id := range w.own {
 		res.Packs = append(res.Packs, id.String())
 	}
 	w.mu.Unlock()
+	w.r.room.adopt(relied)
 	slices.Sort(old)
 	old = slices.Compact(old) // a pack that was forgotten and learnt again has two ordinals
 	if err := w.claim(ctx, old); err != nil {

@@ -190,9 +190,7 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 	if err != nil {
 		return nil, err
 	}
-	if err := repo.Refresh(ctx); err != nil {
-		return nil, fmt.Errorf("look for new packs: %w", err)
-	}
+	repo.Expect(req.Cluster, req.Packs)
 	reader, err := repo.NewReader(ctx, req.Packs)
 	if err != nil {
 		return nil, fmt.Errorf("open packs: %w", err)
