@@ -91,7 +91,8 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 
 // Intact returns the manifest of a checkpoint after checking that its packs, or others with
 // the same contents, exist and have a readable index. It does not read the pages, but it
-// refuses a checkpoint in which a verification found lost pages.
+// refuses a checkpoint in which a verification found lost pages. If those were read errors, it verifies the
+// checkpoint again.
 func (a *Archive) Intact(ctx context.Context, cluster string, epoch uint64) (*manifest.Manifest, error) {
 	m, err := a.storage(ctx).Manifest(ctx, cluster, epoch)
 	if err == nil {
@@ -100,6 +101,15 @@ func (a *Archive) Intact(ctx context.Context, cluster string, epoch uint64) (*ma
 	var known *repository.KnownDamage
 	if err == nil {
 		known, err = a.storage(ctx).KnownDamage(ctx, cluster, epoch)
+	}
+	if known != nil && known.MayHavePassed() {
+		report, err := a.Verify(ctx, cluster, epoch, nil)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.ContainsFunc(report.GetDamage(), func(d *api.Damage) bool { return len(d.GetGuests()) > 0 }) {
+			known = nil
+		}
 	}
 	if known != nil {
 		id := record.ID(cluster, epoch)

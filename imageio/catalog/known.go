@@ -10,10 +10,11 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"time"
 
 	"fermata/imageio/damage"
-	"fermata/imageio/durable"
 	"fermata/imageio/frame"
 	"fermata/imageio/manifest"
 )
@@ -56,6 +57,11 @@ func (k *KnownDamage) String() string {
 	return fmt.Sprintf("damage%s affects %s: %s: %s", found, affected, k.Damage[0].Object, k.Damage[0].Reason)
 }
 
+// MayHavePassed reports whether the damage includes read errors. A file system also returns those during an outage.
+func (k *KnownDamage) MayHavePassed() bool {
+	return slices.ContainsFunc(k.Damage, func(d Damage) bool { return strings.Contains(d.Reason, syscall.EIO.Error()) })
+}
+
 // joinSome joins the first few names and says how many more there are.
 func joinSome(names []string, few int) string {
 	out := ""
@@ -93,9 +99,6 @@ const (
 	maxDamageBody = 8 << 20
 	// maxRecordedReason is the length in bytes at which a reason is cut.
 	maxRecordedReason = 1 << 10
-	// damageAttempts limits how often a damage record is written. A sweep at the same time
-	// may remove the temporary file, because the epoch has an outcome.
-	damageAttempts = 3
 )
 
 func damageKind() frame.Kind {
@@ -223,16 +226,5 @@ func (c *Catalog) writeDamage(e manifest.Round, k *KnownDamage) error {
 	if err != nil {
 		return err
 	}
-	for range damageAttempts {
-		var token string
-		if token, err = c.files.Names.Token(); err != nil {
-			return err
-		}
-		temp := fmt.Sprintf(".%0*d.%s%s", epochDigits, e.Epoch, token, durable.TempSuffix)
-		err = c.files.Write(filepath.Join(c.clusterDir(e.Cluster), temp), c.damageRecordPath(e), data)
-		if !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return err
+	return c.writeBeside(e, c.damageRecordPath(e), data)
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -84,7 +85,8 @@ type Hit struct {
 
 // Check verifies all checkpoints and base images. Like Verify, it marks damaged packs and records which
 // checkpoints they affect. The report includes damage that earlier verifications have found,
-// unless this Check reads all data. Check may run beside everything else.
+// unless this Check reads data: it reads such checkpoints in full, because their damage may have passed. Check may
+// run beside everything else.
 //
 // On error: the report is not complete. Damage is not an error.
 func Check(ctx context.Context, r *repository.Repository, opt CheckOptions) (CheckReport, error) {
@@ -99,12 +101,13 @@ func Check(ctx context.Context, r *repository.Repository, opt CheckOptions) (Che
 type checked struct {
 	opt    CheckOptions
 	known  scans
+	again  scans          // of checkpoints that are read in full, although opt names only a part
 	byName map[string]int // from the name of a damaged object to its position in report.Damage
 	report CheckReport
 }
 
 func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*checked, error) {
-	c := &checked{opt: opt, known: scans{}, byName: map[string]int{}}
+	c := &checked{opt: opt, known: scans{}, again: scans{}, byName: map[string]int{}}
 	if err := opt.validate(); err != nil {
 		return c, err
 	}
@@ -123,10 +126,11 @@ func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*ch
 	if opt.Progress != nil {
 		opt.Progress(len(all), len(all))
 	}
+	maps.Copy(c.known, c.again)
 	c.report.Unverified, c.report.BaseChanged = c.known.unverified()
 	for id, s := range c.known {
 		c.report.Packs++
-		if opt.reads(id) && s.err == nil && s.base == nil {
+		if (opt.reads(id) || c.again[id] != nil) && s.err == nil && s.base == nil {
 			c.report.ReadPacks++
 		}
 		c.report.Bytes += s.bytes
@@ -146,7 +150,17 @@ func (c *checked) one(ctx context.Context, r *repository.Repository, e manifest.
 	case rec.Outcome != catalog.OutcomeCommitted:
 		return nil
 	}
-	report, err := verifyWith(ctx, r, rec.Manifest, VerifyOptions{}, c.known, c.opt.reads)
+	all, known, reads := c.opt.ReadData && c.opt.Parts <= 1, c.known, c.opt.reads
+	if c.opt.ReadData && !all {
+		before, err := r.KnownDamage(ctx, e.Cluster, e.Epoch)
+		if err != nil {
+			return err
+		}
+		if before != nil {
+			all, known, reads = true, c.again, func(pack.ID) bool { return true }
+		}
+	}
+	report, err := verifyWith(ctx, r, rec.Manifest, VerifyOptions{}, known, reads)
 	if err != nil || len(report.Damage) > 0 {
 		if now, readErr := r.ReadOutcome(e); readErr == nil && now.Outcome == catalog.OutcomeDeleted {
 			return nil // meanwhile, so its packs may be missing
@@ -167,7 +181,6 @@ func (c *checked) one(ctx context.Context, r *repository.Repository, e manifest.
 	for _, d := range report.Damage {
 		c.add(d, e, false)
 	}
-	all := c.opt.ReadData && c.opt.Parts <= 1
 	report.noteUnrecorded(r.RecordDamage(ctx, e, costly(report.Damage), all))
 	if c.report.Unrecorded == "" {
 		c.report.Unrecorded = report.Unrecorded
