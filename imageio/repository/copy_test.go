@@ -126,14 +126,6 @@ func TestExport_ImportedIsTheSame(t *testing.T) {
 			t.Errorf("repeated import: %d bytes are not read, so an exporter that writes to a pipe fails", again.Len())
 		}
 	}
-	// The repository that it came from refuses it after it was deleted there, because an epoch
-	// is never used again.
-	if _, err := prune.Delete(ctx, from, "web", 5); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := transfer.Import(ctx, from, bytes.NewReader(whole), transfer.ImportOptions{}); !errors.Is(err, ErrOutcomeDecided) {
-		t.Fatalf("import into a deleted epoch: error %v, want %v", err, ErrOutcomeDecided)
-	}
 }
 
 // TestImport_DamageIsFound truncates an export at many places, and flips bytes in many places.

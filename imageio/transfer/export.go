@@ -224,7 +224,8 @@ type ImportOptions struct {
 // Import creates a checkpoint from a stream that Export has written, with the same
 // cluster and epoch. It verifies everything, and commits the checkpoint only if that is
 // complete. It succeeds if the checkpoint has already been imported. It reads the stream to
-// its end even then, so that an exporter at the other end of a pipe can finish.
+// its end even then, so that an exporter at the other end of a pipe can finish. If the repository has
+// deleted the checkpoint, or if reading it shows damage, Import stores all of it again.
 //
 // On error: ErrOutcomeDecided if there is another outcome for the epoch; ErrCorrupt if
 // the stream is damaged or truncated, or continues after the export; ErrKeyMissing or
@@ -248,7 +249,7 @@ func Import(ctx context.Context, r *repository.Repository, from io.Reader, opt I
 	if err != nil {
 		return nil, CopyReport{}, fmt.Errorf("import: %w", err)
 	}
-	report, err := receive(ctx, r, m, func(w *repository.Writer) error {
+	report, err := destination{r: r, verify: true}.receive(ctx, m, func(w *repository.Writer) error {
 		return in.each(ctx, opt.Progress, func(kind object.Kind, data []byte) error {
 			return w.PutObject(ctx, kind, object.Sum(data), data)
 		})

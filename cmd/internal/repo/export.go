@@ -93,6 +93,9 @@ func newCheckpointsImportCommand(o *operator) *cobra.Command {
 		Long: `Import a checkpoint from an export file or, with -f -, from standard input. The
 checkpoint keeps its ID. Fermata verifies all data and rejects incomplete files.
 
+If the repository has the checkpoint, the command verifies it there. One that is
+damaged or has been deleted is stored again in full.
+
 An encrypted file is decrypted with the repository's key, or with the key that
 you give with --from-key-file or --from-key-command.`,
 		Example: "  fermata checkpoints import -f demo-7.fermata --repository /scratch/fermata",
@@ -120,6 +123,7 @@ you give with --from-key-file or --from-key-command.`,
 				}
 				var doc view.RepoCopies
 				doc.Add(man.Cluster, man.Epoch, report)
+				o.noteReplaced(verb.Checkpoint{Cluster: man.Cluster, Epoch: man.Epoch}, report)
 				return o.Print(doc)
 			})
 		},

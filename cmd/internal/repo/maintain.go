@@ -299,6 +299,10 @@ one cluster (--cluster), or all checkpoints. They keep their IDs. Data that the
 destination already has is not copied again, so an interrupted copy resumes when
 you run the command again.
 
+A checkpoint that is damaged or deleted in the destination is stored again in
+full. To find damage, the command reads the checkpoints that you name there. For
+the others, it relies on earlier checks.
+
 A checkpoint contains its base images from the repository, but not their names.
 --image copies an image with its name. If you select nothing, the command copies
 all checkpoints and all images. It reads base images outside the repository (see
@@ -334,12 +338,17 @@ If the destination is encrypted, give its key with --to-key-file or
 					return err
 				}
 				doc := view.RepoCopies{Checkpoints: []view.RepoCopy{}}
+				copyOne := transfer.Copy
+				if len(args) > 0 {
+					copyOne = transfer.CopyVerified
+				}
 				for _, id := range ids {
-					report, err := transfer.Copy(ctx, r, there, id.Cluster, id.Epoch, m.bytes("copy "+id.String()))
+					report, err := copyOne(ctx, r, there, id.Cluster, id.Epoch, m.bytes("copy "+id.String()))
 					if err != nil {
 						return errors.Join(err, o.Print(doc))
 					}
 					doc.Add(id.Cluster, id.Epoch, report)
+					o.noteReplaced(id, report)
 				}
 				var errs []error // a name that is taken must not keep other images from being copied
 				for _, name := range images {
@@ -362,6 +371,14 @@ If the destination is encrypted, give its key with --to-key-file or
 	c.Flags().StringSliceVar(&images, "image", nil, "copy the base images with these `names`")
 	verb.Require(c, "to")
 	return o.Follows(c)
+}
+
+// noteReplaced says what is left to do after a checkpoint was stored again.
+func (o *operator) noteReplaced(id verb.Checkpoint, report transfer.CopyReport) {
+	if report.Replaced {
+		o.Env.Notice("%s was damaged or deleted, and has been stored again; "+
+			"if other checkpoints are damaged, fermata repo repair can use its data", id)
+	}
 }
 
 // imagesToCopy returns the names of all base images that have been added completely.
