@@ -28,7 +28,8 @@ type Etcd struct {
 	// Default 10s.
 	LeaderTTL time.Duration
 	// CompactAfter is the age at which the leader compacts old revisions of an external
-	// etcd. Zero leaves that to the settings of etcd. Default 10m.
+	// etcd. Zero leaves that to the settings of etcd. Default 10m, as long as etcd has no keys
+	// outside Prefix.
 	CompactAfter *time.Duration
 }
 
@@ -134,6 +135,7 @@ func (c *Coordinator) withEmbedded(ctx context.Context, serve func(ctx context.C
 func (c *Coordinator) useEtcd(client *clientv3.Client) error {
 	st, err := etcdstore.New(etcdstore.Config{
 		Client: client, Prefix: c.cfg.Etcd.Prefix, CompactAfter: c.cfg.Etcd.compactAfter(), Logger: c.log.Named("store"),
+		CompactOnlyAlone: c.cfg.Etcd.CompactAfter == nil,
 	})
 	if err != nil {
 		return err

@@ -64,7 +64,10 @@ type Config struct {
 	// watches read them, within seconds. Zero leaves compaction to the settings of etcd;
 	// the leader then warns if it sees that nothing is compacted.
 	CompactAfter time.Duration
-	Logger       hclog.Logger // optional: discards when nil
+	// CompactOnlyAlone leaves compaction to etcd if that has keys outside Prefix. A compaction
+	// also discards their history.
+	CompactOnlyAlone bool
+	Logger           hclog.Logger // optional: discards when nil
 }
 
 // Validate reports every problem at once.
@@ -119,7 +122,8 @@ func New(cfg Config) (*Store, error) {
 	}
 	return &Store{
 		client: cfg.Client, keys: keysBelow(cfg.Prefix), timeout: cfg.Timeout, now: cfg.Now, log: cfg.Logger,
-		history: history{compactAfter: cfg.CompactAfter}, heard: map[string]heard{},
+		history: history{compactAfter: cfg.CompactAfter, onlyAlone: cfg.CompactOnlyAlone},
+		heard:   map[string]heard{},
 	}, nil
 }
 

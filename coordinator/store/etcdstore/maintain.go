@@ -26,7 +26,8 @@ const (
 // history is what the leader knows about the age of etcd's revisions. Only the goroutine
 // that calls Maintain uses it.
 type history struct {
-	compactAfter time.Duration // immutable
+	compactAfter time.Duration // 0 if etcd is left to compact itself
+	onlyAlone    bool          // immutable
 	moments      []moment      // oldest first
 	warned       bool          // the warning about missing compaction has been logged
 }
@@ -76,14 +77,7 @@ func (s *Store) keepHistoryShort(ctx context.Context, revision int64) error {
 	h := &s.history
 	now := moment{s.now(), revision}
 	if h.compactAfter > 0 {
-		old := h.note(now, h.compactAfter)
-		if old == 0 {
-			return nil
-		}
-		if _, err := s.client.Compact(ctx, old); err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
-			return s.readError(err, fmt.Sprintf("compact etcd to revision %d", old))
-		}
-		return nil
+		return s.compact(ctx, h.note(now, h.compactAfter))
 	}
 	old := h.note(now, keptTooLong)
 	if h.warned || old == 0 || revision-old < keptTooMany {
@@ -97,9 +91,54 @@ func (s *Store) keepHistoryShort(ctx context.Context, revision int64) error {
 		return s.readError(err, "check for old revisions")
 	}
 	h.warned = true
-	s.log.Warn("etcd is not compacted and will run out of space; set its --auto-compaction-retention, or etcd.compact_after of the coordinator",
+	s.log.Warn("etcd is not compacted and will run out of space; set its --auto-compaction-retention, "+
+		"or etcd.compact_after of a coordinator whose user may compact",
 		"endpoints", s.client.Endpoints(), "revisions", revision-old, "kept-for", keptTooLong)
 	return nil
+}
+
+// compact compacts etcd up to a revision, if that is not 0. If it must not or may not, it leaves compaction to etcd
+// from then on.
+func (s *Store) compact(ctx context.Context, revision int64) error {
+	if revision == 0 {
+		return nil
+	}
+	var shared bool
+	var err error
+	if s.history.onlyAlone {
+		shared, err = s.isShared(ctx, revision)
+	}
+	if err == nil && !shared {
+		_, err = s.client.Compact(ctx, revision)
+	}
+	why := "it has keys of others, whose history would be lost"
+	switch {
+	case errors.Is(err, rpctypes.ErrPermissionDenied): // since etcd 3.4.42, 3.5.28 and 3.6.9, only root may compact
+		why = "the coordinator's user lacks the role root"
+	case err != nil && !errors.Is(err, rpctypes.ErrCompacted):
+		return s.readError(err, fmt.Sprintf("compact etcd to revision %d", revision))
+	case !shared:
+		return nil
+	}
+	s.history.compactAfter = 0
+	s.log.Info("etcd must compact itself (--auto-compaction-retention); the coordinator does not", "reason", why)
+	return nil
+}
+
+// isShared reports whether etcd has keys outside the prefix, now or at an old revision.
+func (s *Store) isShared(ctx context.Context, old int64) (bool, error) {
+	const noEnd = "\x00" // as the beginning of a range, it is the lowest key
+	own := s.keys.prefix + "/"
+	for _, revision := range []int64{0, old} {
+		for _, outside := range [][2]string{{noEnd, own}, {clientv3.GetPrefixRangeEnd(own), noEnd}} {
+			resp, err := s.client.Get(ctx, outside[0],
+				clientv3.WithRange(outside[1]), clientv3.WithRev(revision), clientv3.WithCountOnly())
+			if err != nil || resp.Count > 0 {
+				return err == nil, err
+			}
+		}
+	}
+	return false, nil
 }
 
 // checkAlarms reports the alarms of etcd. It refuses writes while it is out of space.
