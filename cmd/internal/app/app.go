@@ -27,7 +27,7 @@ const Name = "fermata"
 // ErrInterrupted is the cause of a context that was cancelled by a signal.
 var ErrInterrupted = errors.New("interrupted")
 
-// ErrSIGINT is the ErrInterrupted of SIGINT. The other signal is SIGTERM, with which service
+// ErrSIGINT is the ErrInterrupted of SIGINT. The others are SIGHUP, and SIGTERM, with which service
 // managers stop a daemon.
 var ErrSIGINT = fmt.Errorf("%w", ErrInterrupted)
 
@@ -63,6 +63,9 @@ func Main(run Func, args []string, stdout, stderr io.Writer) int {
 	// Room for two, so that a second interrupt is not lost while the first is reported.
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+		signal.Notify(signals, syscall.SIGHUP)
+	}
 	defer signal.Stop(signals)
 	env.interrupts = signals
 	return supervise(run, env, signals)
@@ -88,6 +91,9 @@ func supervise(run Func, env *Env, signals <-chan os.Signal) int {
 			}
 			return ExitCode(err)
 		case s := <-signals:
+			if interrupted && s == syscall.SIGHUP { // both the shell and the kernel report a hang-up
+				continue
+			}
 			if interrupted {
 				env.Notice("interrupted twice: leaving at once")
 				return ExitInterrupted

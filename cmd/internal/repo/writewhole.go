@@ -110,6 +110,11 @@ func openPart(temp string) (*os.File, error) {
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, errors.Join(fault.New(fault.Busy, "%s is being written by another export", temp), f.Close())
 		}
+		if isSame(f, temp) && hasOtherName(f) { // its writer was killed after publish, so it is somebody's file
+			if err := os.Remove(temp); err != nil {
+				return nil, errors.Join(fault.Wrap(fault.Invalid, err, ""), f.Close())
+			}
+		}
 		if isSame(f, temp) {
 			if err := f.Truncate(0); err != nil {
 				return nil, errors.Join(fault.Wrap(fault.Invalid, err, ""), f.Close())
@@ -120,6 +125,11 @@ func openPart(temp string) (*os.File, error) {
 			return nil, err
 		}
 	}
+}
+
+func hasOtherName(f *os.File) bool {
+	var st unix.Stat_t
+	return unix.Fstat(int(f.Fd()), &st) == nil && st.Nlink > 1
 }
 
 // isSame reports whether name still refers to the open file f.
@@ -143,7 +153,11 @@ func publish(temp, path string) error {
 	case !errors.Is(err, syscall.EPERM) && !errors.Is(err, syscall.EOPNOTSUPP) && !errors.Is(err, syscall.ENOSYS):
 		return fmt.Errorf("rename the temporary file: %w", err)
 	}
-	// The file system has no hard links. Reserve the name with an empty file, and replace that.
+	// The file system has no hard links.
+	if unix.Renameat2(unix.AT_FDCWD, temp, unix.AT_FDCWD, path, unix.RENAME_NOREPLACE) == nil {
+		return nil
+	}
+	// Reserve the name with an empty file, and replace that.
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return errTakenFile(path)

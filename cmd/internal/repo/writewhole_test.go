@@ -122,3 +122,16 @@ func TestWriteWhole_WithoutHardLinks(t *testing.T) {
 		wantFile(t, path, "whole")
 	}
 }
+
+// TestWriteWhole_AfterAKillAtTheEnd: the .part file is a second name of an export that somebody has moved away.
+func TestWriteWhole_AfterAKillAtTheEnd(t *testing.T) {
+	path, moved := filepath.Join(t.TempDir(), "export"), filepath.Join(t.TempDir(), "moved")
+	if err := errors.Join(os.WriteFile(moved, []byte("first"), 0o600), os.Link(moved, path+".part")); err != nil {
+		t.Fatal(err)
+	}
+	if err := writeWhole(path, writing("second")); err != nil {
+		t.Fatal(err)
+	}
+	wantFile(t, path, "second")
+	wantFile(t, moved, "first")
+}
