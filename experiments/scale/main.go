@@ -1,5 +1,6 @@
 // Command scale measures a coordinator with up to a thousand nodes. The coordinator, its etcd, gRPC and TLS
-// are real. The agents run in this process, and their guests are only a few pages of memory.
+// are real. The agents run in this process, and their guests are only a few pages of memory. With -jobs, it
+// measures many batch jobs instead of one large cluster.
 //
 // The agents run the real state machine, but have no links to each other, and checkpoints store
 // nothing new. Messages, bytes and processor time are for one node and one checkpoint; the time
@@ -16,6 +17,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
@@ -30,6 +32,9 @@ type options struct {
 	n, restarts int
 	quick, json bool
 	scratch     string
+
+	jobs            []int
+	interval, lasts time.Duration // of the checkpoints of a job, and of its life
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
@@ -40,16 +45,24 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.IntVar(&o.n, "n", 10, "number of checkpoints for each number of nodes")
 	fs.IntVar(&o.restarts, "restarts", 3, "number of restarts of the coordinator")
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
+	jobs := fs.String("jobs", "", "measure this `list` of numbers of batch jobs instead, on the last number of nodes")
+	fs.DurationVar(&o.interval, "interval", 30*time.Second, "`time` between two checkpoints of a job")
+	fs.DurationVar(&o.lasts, "for", 4*time.Minute, "`time` for which each job runs")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if o.quick {
 			*nodes, o.n, o.restarts = "10", 2, 1
+			o.interval, o.lasts = time.Second, 3*time.Second
 		}
-		for word := range strings.SplitSeq(*nodes, ",") {
-			n, err := strconv.Atoi(word)
-			if err != nil || n < 1 {
-				return fmt.Errorf("-nodes: %q is not a positive number", word)
-			}
-			o.nodes = append(o.nodes, n)
+		var nodesErr, jobsErr error
+		o.nodes, nodesErr = numbers("-nodes", *nodes)
+		if *jobs != "" {
+			o.jobs, jobsErr = numbers("-jobs", *jobs)
+		}
+		if err := errors.Join(nodesErr, jobsErr); err != nil {
+			return err
+		}
+		if o.interval < time.Second || o.lasts < 2*o.interval {
+			return errors.New("-interval must be at least 1s, and -for at least twice as long")
 		}
 		if o.n < 1 || o.restarts < 1 {
 			return errors.New("-n and -restarts must be at least 1")
@@ -57,6 +70,17 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		return nil
 	})
 	return o, err
+}
+
+func numbers(flag, list string) (all []int, err error) {
+	for word := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(word)
+		if err != nil || n < 1 {
+			return nil, fmt.Errorf("%s: %q is not a positive number", flag, word)
+		}
+		all = append(all, n)
+	}
+	return all, nil
 }
 
 type row struct {
@@ -81,10 +105,6 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err != nil {
 		return err
 	}
-	doc, err := result.New[row](ctx, name)
-	if err != nil {
-		return err
-	}
 	dir, err := os.MkdirTemp(o.scratch, "fermata-"+name+"-")
 	if err != nil {
 		return err
@@ -95,9 +115,23 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	note := result.Notes(stderr)
+	newSite := func(i, nodes int) *site {
+		return &site{dir: filepath.Join(dir, strconv.Itoa(i)), program: program, nodes: nodes, note: note}
+	}
+	if len(o.jobs) > 0 {
+		return runJobs(ctx, o, newSite, stdout)
+	}
+	doc, err := result.New[row](ctx, name)
+	if err != nil {
+		return err
+	}
 	for i, nodes := range o.nodes {
-		s := &site{dir: filepath.Join(dir, strconv.Itoa(i)), program: program, nodes: nodes, note: note}
-		r, err := s.measure(ctx, o)
+		var r row
+		s := newSite(i, nodes)
+		err := s.with(ctx, func() (err error) {
+			r, err = s.observe(ctx, o)
+			return err
+		})
 		if err != nil {
 			return fmt.Errorf("%d nodes: %w", nodes, err)
 		}

@@ -25,9 +25,6 @@ const (
 // observe takes all measurements of a site whose processes have been started.
 func (s *site) observe(ctx context.Context, o options) (r row, err error) {
 	r.Nodes = s.nodes
-	if _, err := s.awaitNodes(ctx, time.Time{}); err != nil {
-		return r, err
-	}
 	spec := fmt.Appendf(nil, "name: %s\nguests: [{count: %d, prefix: g, memory: 64MiB, kernel: /k}]\nplacement: {anti_affinity: required}\n", name, s.nodes)
 	if _, err := s.operator.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: spec}); err != nil {
 		return r, err

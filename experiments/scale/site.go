@@ -32,28 +32,36 @@ type site struct {
 	traffic     traffic
 	coordinator *exec.Cmd // nil while it is not running
 	operator    api.OperatorClient
+	repository  *repository.Repository
+	agents      []agent
+}
+
+// agent is a fake agent with its certificate.
+type agent struct {
+	*coordinatortest.Agent
+	id *identity.Identity
 }
 
 func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
 func (s *site) address() string         { return "unix:" + s.path("coordinator.sock") }
 
-// measure sets the site up, takes all measurements, and ends everything that it has started.
-func (s *site) measure(ctx context.Context, o options) (r row, err error) {
+// with sets the site up, calls measure, and ends everything that it has started.
+func (s *site) with(ctx context.Context, measure func() error) (err error) {
 	if err := errors.Join(os.Mkdir(s.dir, 0o700), identity.CreateCA(s.path("ca"), 24*time.Hour), s.configure()); err != nil {
-		return r, err
+		return err
 	}
 	repo, err := repository.Create(ctx, repository.Config{Dir: s.path("repository")})
 	if err != nil {
-		return r, err
+		return err
 	}
 	conn, err := s.dial()
 	if err != nil {
-		return r, err
+		return err
 	}
 	defer conn.Close()
 	s.operator = api.NewOperatorClient(conn)
 	if err := s.startCoordinator(); err != nil {
-		return r, err
+		return err
 	}
 	running, stop := context.WithCancel(ctx)
 	var agents errgroup.Group
@@ -67,11 +75,16 @@ func (s *site) measure(ctx context.Context, o options) (r row, err error) {
 	for i := range s.nodes {
 		a, err := s.agent(ctx, fmt.Sprintf("n%04d", i+1), repo)
 		if err != nil {
-			return r, err
+			return err
 		}
+		s.agents = append(s.agents, a)
 		agents.Go(func() error { return a.Run(running) })
 	}
-	return s.observe(ctx, o)
+	s.repository = repo
+	if _, err := s.awaitNodes(ctx, time.Time{}); err != nil {
+		return err
+	}
+	return measure()
 }
 
 func (s *site) issue(role identity.Role, name string) (identity.Files, error) {
@@ -103,19 +116,24 @@ func (s *site) dial() (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return s.dialAs(id)
+}
+
+func (s *site) dialAs(id *identity.Identity) (*grpc.ClientConn, error) {
 	soon := grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: pollEvery, Multiplier: 1, MaxDelay: pollEvery}, MinConnectTimeout: budget}
 	return grpc.NewClient(s.address(), append(faultgrpc.DialOptions(), id.DialOption(identity.RoleCoordinator, ""), grpc.WithConnectParams(soon))...)
 }
 
-func (s *site) agent(ctx context.Context, name string, repo *repository.Repository) (*coordinatortest.Agent, error) {
+func (s *site) agent(ctx context.Context, name string, repo *repository.Repository) (agent, error) {
 	id, err := s.identity(identity.RoleAgent, name)
 	if err != nil {
-		return nil, err
+		return agent{}, err
 	}
-	return coordinatortest.New(ctx, coordinatortest.Config{
+	a, err := coordinatortest.New(ctx, coordinatortest.Config{
 		Name: name, MemoryBytes: 1 << 30, Coordinators: []string{s.address()}, Identity: id,
 		Shared: repo, RetryPause: time.Second, Stats: &s.traffic, // the pause of real agents
 	})
+	return agent{a, id}, err
 }
 
 func (s *site) startCoordinator() error {
