@@ -39,6 +39,13 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 
 # job_expiry: 720h # how long to keep the checkpoints of an unfinished batch job after its last attempt
 
+# What all batch jobs of one user may have together. Each limit is off by default.
+# job_limits:
+#   clusters: 200 # that run or can be continued
+#   checkpoints: 1000
+#   repository_mib: 10TiB # of checkpoints, before deduplication and compression
+#   overlay_mib: 2TiB # the sum of the quotas of all writable disks; each of them then needs a quota or a size
+
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
 
 # on_event: # commands that get an event as JSON on standard input; docs/monitoring.md lists the kinds

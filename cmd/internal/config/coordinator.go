@@ -43,6 +43,12 @@ type Coordinator struct {
 	Fence Command `yaml:"fence"`
 
 	JobExpiry time.Duration `yaml:"job_expiry"`
+	JobLimits struct {
+		Clusters      int   `yaml:"clusters"`
+		Checkpoints   int   `yaml:"checkpoints"`
+		RepositoryMiB int64 `yaml:"repository_mib"`
+		OverlayMiB    int64 `yaml:"overlay_mib"`
+	} `yaml:"job_limits"`
 
 	NodeLeaseTTL time.Duration `yaml:"node_lease_ttl"`
 	Timeouts     struct {

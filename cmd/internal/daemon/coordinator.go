@@ -17,6 +17,7 @@ import (
 	"fermata/coordinator"
 	"fermata/coordinator/etcdembed"
 	"fermata/coordinator/history"
+	"fermata/coordinator/job"
 	"fermata/coordinator/site"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
@@ -54,6 +55,14 @@ func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Co
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
 		Repository: repository.Config{Dir: f.Repository.Dir},
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
+	}
+	limits := f.JobLimits
+	if limits.RepositoryMiB < 0 || limits.OverlayMiB < 0 {
+		return cfg, fault.New(fault.Invalid, "job_limits: repository_mib and overlay_mib must not be negative")
+	}
+	cfg.JobLimits = job.Limits{
+		Clusters: limits.Clusters, Checkpoints: limits.Checkpoints,
+		RepositoryBytes: uint64(limits.RepositoryMiB) << 20, OverlayBytes: uint64(limits.OverlayMiB) << 20,
 	}
 	cfg.Verify.Every, cfg.FenceCommand = f.Verify.Every, site.Command(f.Fence)
 	if part := f.Verify.Part; part != "" {
