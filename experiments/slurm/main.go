@@ -40,7 +40,7 @@ type options struct {
 }
 
 // quickScenarios are those of -quick.
-const quickScenarios = "requeue,cancel,failure,key,two users,pbs,lsf,doctor,preemption,strict"
+const quickScenarios = "requeue,cancel,failure,key,too large,two users,pbs,lsf,doctor,preemption,strict"
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	site "fermata/experiments/slurmsite"
 )
@@ -37,6 +38,7 @@ var scenarios = []scenario{
 	{"cancel", false, cancel},
 	{"failure", false, ownFailure},
 	{"key", false, laterJob},
+	{"too large", false, tooLarge},
 	{"two users", false, twoUsers},
 	{"heterogeneous", false, heterogeneous},
 	{"pbs", false, pbs},
@@ -221,6 +223,17 @@ func heterogeneous(t *trial) {
 	j.succeeds()
 	id, _ := strconv.Atoi(j.id) // sbatch has printed it
 	j.awaitText("started " + j.cluster(strconv.Itoa(id+1)))
+}
+
+// tooLarge: a job whose guests have more memory than its allocation fails at once, and says why.
+func tooLarge(t *trial) {
+	if !t.HasCgroups() {
+		return // Slurm then enforces no limit
+	}
+	kernel, _ := guests.DiskImageFiles(t.GuestDir)
+	j := t.submitSpec(site.Alice, "name: x\nguests: [{name: g, memory: 1GiB, kernel: "+kernel+"}]", "--nodes=1", "--mem=300M")
+	j.ends("FAILED", -1)
+	t.require(strings.Contains(j.output(), "the job has 300 MiB"), "the job does not name its allocation")
 }
 
 func doctor(t *trial) {

@@ -46,7 +46,7 @@ type Job struct {
 	ID           string   `json:"id"`
 	UID          uint32   `json:"uid"`
 	GID          uint32   `json:"gid"`
-	Groups       []uint32 `json:"groups"`
+	Groups       []uint32 `json:"groups"` // none: those of its anchor
 	Coordinators []string `json:"coordinators"`
 
 	dir string

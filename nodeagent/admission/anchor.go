@@ -119,5 +119,8 @@ func (d Dir) Anchored(want *api.Job) (j Job, pid int, err error) {
 	if err == nil && !is.Is(want) {
 		err = fault.New(fault.Unavailable, "%s no longer runs on this node", want.Text())
 	}
+	if err == nil && len(j.Groups) == 0 { // the prolog could not look them up
+		j.Groups, err = groupsOf(pid, j.UID)
+	}
 	return j, pid, err
 }

@@ -19,6 +19,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/slurm"
 	"fermata/cmd/internal/verb"
+	"fermata/nodeagent/admission"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -134,10 +135,14 @@ func (h *hook) prolog(ctx context.Context) error {
 		return nil // guests never run as root, but other jobs of root may
 	}
 	job, err := jobOf(h.job.ID, uid)
-	if err != nil {
+	number, uidErr := strconv.ParseUint(uid, 10, 32)
+	gid, gidErr := strconv.ParseUint(h.Env.Getenv("SLURM_JOB_GID"), 10, 32)
+	switch {
+	case err != nil && (uidErr != nil || gidErr != nil):
 		return err
-	}
-	if gid, err := strconv.ParseUint(h.Env.Getenv("SLURM_JOB_GID"), 10, 32); err == nil {
+	case err != nil: // with nss_slurm, only processes of the job know its user; the anchor is one
+		job = admission.Job{ID: h.job.ID, UID: uint32(number), GID: uint32(gid)}
+	case gidErr == nil:
 		job.GID = uint32(gid)
 	}
 	if err := h.here.admit(job); err != nil || !h.strict {
