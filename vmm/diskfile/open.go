@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"fermata/vmm/filetype"
 	"fermata/vmm/qcow2"
 )
 
@@ -68,9 +68,9 @@ func (c *Chain) open(path string, format Format) error {
 	if err != nil || format != QCOW2 {
 		return err
 	}
-	h, err := qcow2.Read(f)
+	h, err := ReadHeader(path, f)
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return err
 	}
 	if h.Backing == "" {
 		return nil
@@ -121,6 +121,9 @@ func lock(f *os.File) (fs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info.IsDir() {
+		return nil, fmt.Errorf("%s is a directory; name the image in it", f.Name())
+	}
 	if !info.Mode().IsRegular() && info.Mode().Type() != fs.ModeDevice {
 		return nil, fmt.Errorf("%s is neither a file nor a block device", f.Name())
 	}
@@ -132,26 +135,23 @@ func lock(f *os.File) (fs.FileInfo, error) {
 	return info, nil
 }
 
-// foreign lists how files begin that are easily mistaken for raw images.
-var foreign = []struct{ magic, what string }{
-	{"KDMV", "VMDK"}, {"# Disk DescriptorFile", "VMDK"}, {"vhdxfile", "VHDX"}, {"conectix", "VHD"},
-	{"<<< ", "VDI"}, {"QED\x00", "QED"},
-	{"\x1f\x8b\x08", "gzip"}, {"\xfd7zXZ", "xz"}, {"\x28\xb5\x2f\xfd", "zstd"}, {"BZh", "bzip2"},
-}
-
 func recognise(f *os.File, info fs.FileInfo) (Format, error) {
-	head := make([]byte, 32)
-	if _, err := f.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
 		return "", err
 	}
-	for _, other := range foreign {
-		if strings.HasPrefix(string(head), other.magic) {
-			return "", fmt.Errorf("%s looks like %s, which you have to convert or unpack first, so %w", f.Name(), other.what, ErrAmbiguous)
-		}
+	head, err := filetype.Read(f.Name(), f, size)
+	if err != nil {
+		return "", err
 	}
 	extension := filepath.Ext(f.Name())
-	if !qcow2.HasMagic(head) && extension != ".qcow2" {
-		return Raw, nil
+	if head.CheckQCOW2() != nil {
+		if err := head.CheckRaw(false); err != nil {
+			return "", both{err, ErrAmbiguous}
+		}
+		if extension != ".qcow2" {
+			return Raw, nil
+		}
 	}
 	switch h, err := qcow2.Read(f); {
 	case err != nil:

@@ -207,12 +207,15 @@ func (h Header) BackingPath(path string) (string, error) {
 			path, h.Backing, h.BackingFormat, h.Backing, path)
 	}
 	if filepath.IsAbs(h.Backing) {
-		return filepath.Clean(h.Backing), nil
+		return h.Backing, nil
 	}
 	// If there is a colon before the first slash, QEMU takes the part before it for a protocol
 	// (path_has_protocol in block.c).
 	if first, _, _ := strings.Cut(h.Backing, "/"); strings.Contains(first, ":") {
 		return "", fmt.Errorf("%s has backing file %s, which is not a file", path, h.Backing)
 	}
-	return filepath.Join(filepath.Dir(path), h.Backing), nil
+	// QEMU concatenates (path_combine in block.c). Cleaning the result would drop "link/..", where the
+	// kernel goes to the parent of the link's target.
+	dir, _ := filepath.Split(path)
+	return dir + h.Backing, nil
 }

@@ -91,7 +91,7 @@ func (r *Reader) readFile(p []byte, off int64) error {
 	case n == len(p):
 		return nil
 	case errors.Is(err, io.EOF):
-		return fmt.Errorf("%w: it refers to offset %d, beyond the end of its file", ErrDamaged, off+int64(n))
+		return fmt.Errorf("%w: it refers to offset %d, beyond the end of its file, so it is truncated", ErrDamaged, off+int64(n))
 	default:
 		return err
 	}
@@ -242,12 +242,18 @@ func (r *Reader) readPiece(b []byte, p piece) error {
 	return nil
 }
 
-func (r *Reader) readCompressed(b []byte, p piece) error {
+// compressedAt returns where the compressed cluster with an L2 entry is in the file.
+func (r *Reader) compressedAt(entry uint64) (at, length int64) {
 	// The entry has an offset, and above it the number of further sectors that the data reaches
 	// into. So other bytes may follow the data, or the file may end before the last sector does.
 	offsetBits := 62 - (r.bits - 8)
-	at, sectors := int64(p.entry&(1<<offsetBits-1)), int64(p.entry&(compressedFlag-1)>>offsetBits)
-	stored := make([]byte, (sectors+1)*512-at%512)
+	at, sectors := int64(entry&(1<<offsetBits-1)), int64(entry&(compressedFlag-1)>>offsetBits)
+	return at, (sectors+1)*512 - at%512
+}
+
+func (r *Reader) readCompressed(b []byte, p piece) error {
+	at, length := r.compressedAt(p.entry)
+	stored := make([]byte, length)
 	n, err := r.file.ReadAt(stored, at)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err

@@ -3,7 +3,6 @@ package qemu
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 )
 
 // Files that QEMU gets as descriptors. Their numbers follow those of the disk images; see
@@ -52,7 +51,7 @@ func (c Config) openInherited() (files []*os.File, err error) {
 		if path == "" {
 			break // an initrd is never without a kernel
 		}
-		if err := open(filepath.Clean(path), os.O_RDONLY); err != nil {
+		if err := open(path, os.O_RDONLY); err != nil {
 			return files, err
 		}
 	}

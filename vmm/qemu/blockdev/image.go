@@ -115,7 +115,7 @@ func locate(pid int, name string) string {
 	}
 	// The working directory is only a guess, because -daemonize changes it.
 	dir, _ := os.Readlink(filepath.Join(proc, "cwd"))
-	guess, _ := filepath.EvalSymlinks(filepath.Join(dir, name))
+	guess, _ := filepath.EvalSymlinks(dir + "/" + name) // Join would drop "link/.."
 	links, _ := filepath.Glob(filepath.Join(proc, "fd", "*"))
 	var similar []string
 	for _, link := range links {
