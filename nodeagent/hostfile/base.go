@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"fermata/imageio/basefile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
@@ -26,13 +24,13 @@ type Images struct {
 	files   *Files
 	journal *journal.Journal
 	digests *digests
-	// scanning is held while scan reads a file. Restarts do not wait for it.
-	scanning *semaphore.Weighted
+	// scanning has the turns of scan. Restarts do not wait for them.
+	scanning turns
 }
 
 // NewImages returns an Images. pace runs the hashing of a piece of a file when processors are free.
 func NewImages(files *Files, j *journal.Journal, pace func(work func() error) error) *Images {
-	return &Images{files: files, journal: j, digests: newDigests(files, j, pace), scanning: semaphore.NewWeighted(1)}
+	return &Images{files: files, journal: j, digests: newDigests(files, j, pace)}
 }
 
 // Bases describes the base images of a guest's disks as they were when the guest was created.
@@ -89,7 +87,7 @@ func (b *Bases) add(files []*api.BaseFile, chain *qemu.Image) {
 
 // Learn identifies the base images of a guest and makes their tables, unless that has been done.
 func (m *Images) Learn(ctx context.Context, cluster string, guest *api.GuestSpec, bases *Bases) error {
-	ctx = As(ctx, guest.GetUser())
+	ctx = m.files.For(As(ctx, guest.GetUser()), cluster)
 	if !bases.Known() {
 		if _, err := m.Below(ctx, cluster, guest.Name, guest.Disks, bases); err != nil {
 			return err
@@ -158,7 +156,7 @@ func (m *Images) Below(ctx context.Context, cluster, guest string, disks []*api.
 	then.mu.Lock()
 	known := then.files
 	then.mu.Unlock()
-	now, err := m.identify(ctx, disks, known)
+	now, err := m.identify(m.files.For(ctx, cluster), disks, known)
 	if err != nil {
 		return nil, err
 	}

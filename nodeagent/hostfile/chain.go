@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"fermata/protocol/fault"
+	"fermata/vmm/diskfile"
 	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu"
 )
@@ -49,8 +50,11 @@ func (f *Files) openChainAt(ctx context.Context, path string, format qemu.DiskFo
 			return top, nil
 		}
 		h, err := call(ctx, f, "read", path, func() (qcow2.Header, error) {
-			h, err := readHeader(file)
-			return h, fault.Wrap(fault.Invalid, err, "%s", image.Path)
+			h, err := diskfile.ReadHeader(image.Path, file)
+			if err != nil {
+				return h, fault.Wrap(fault.Invalid, err, "")
+			}
+			return h, fault.Wrap(fault.Invalid, h.Check(), "%s", image.Path)
 		}, nil)
 		if err != nil {
 			return top, err

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"fermata/imageio/basefile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/fault"
@@ -23,14 +21,14 @@ const settledAfter = 2 * time.Second
 
 // digests computes the SHA-256 of files. It reads a file once and stores the digest in the journal.
 // The stored digest is valid as long as the file's device, inode, size and times of the last change
-// are the same. Only one file is read at a time.
+// are the same. See turns for who waits for whom.
 //
 // Concurrency: safe for use by several goroutines.
 type digests struct {
 	files   *Files
 	journal *journal.Journal
 	devices deviceDigests
-	reading *semaphore.Weighted           // of weight 1; held while a file is read
+	reading turns
 	pace    func(work func() error) error // runs a piece of work when processors are free
 	settled time.Duration                 // settledAfter, except in tests
 
@@ -52,7 +50,7 @@ func (d *digests) placeOf(f basefile.File) (place, bool) {
 }
 
 func newDigests(files *Files, j *journal.Journal, pace func(func() error) error) *digests {
-	return &digests{files: files, journal: j, reading: semaphore.NewWeighted(1), pace: pace, settled: settledAfter}
+	return &digests{files: files, journal: j, pace: pace, settled: settledAfter}
 }
 
 // of returns the digest and the metadata of an open file. It returns an error of class busy if the
@@ -64,14 +62,16 @@ func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, fa
 			d.places.Store(result.SHA256, place{result, f.Name()})
 		}
 	}()
-	if is, known, err := d.remembered(ctx, f); known || err != nil {
+	is, known, err := d.remembered(ctx, f)
+	if known || err != nil {
 		return is, err
 	}
-	if err := d.reading.Acquire(ctx, 1); err != nil {
-		return journal.Digest{}, fmt.Errorf("wait to read %s: %w", f.Name(), context.Cause(ctx))
+	done, err := d.reading.take(ctx, fmt.Sprint(is.Device, is.Inode))
+	if err != nil {
+		return journal.Digest{}, fmt.Errorf("wait to read %s: %w", f.Name(), err)
 	}
-	defer d.reading.Release(1)
-	is, known, err := d.remembered(ctx, f) // another call may have read it meanwhile
+	defer done()
+	is, known, err = d.remembered(ctx, f) // another call may have read it meanwhile
 	if known || err != nil {
 		return is, err
 	}

@@ -29,8 +29,9 @@ const (
 //
 // Concurrency: safe for use by several goroutines.
 type Files struct {
-	rules Rules
-	limit time.Duration
+	rules  Rules
+	limit  time.Duration
+	exempt []string // see Exempt
 	// bounds has an entry for each allowed directory, so that calls that hang in one of them do not
 	// use up the bounds of the others. "" stands for all other paths. Immutable.
 	bounds map[string]*vfs.Bounds
@@ -62,7 +63,7 @@ func (f *Files) boundsOf(path string) *vfs.Bounds {
 
 // CheckSocket refuses a path that is not a socket below an allowed directory.
 func (f *Files) CheckSocket(ctx context.Context, path string) error {
-	_, err := call(ctx, f, "find", path, func() (any, error) { return nil, f.rules.checkSocket(path) }, nil)
+	_, err := call(ctx, f, "find", path, func() (any, error) { return nil, f.rulesIn(ctx).checkSocket(path) }, nil)
 	return err
 }
 
@@ -91,7 +92,7 @@ func (f *Files) Copy(ctx context.Context, dst io.Writer, path string) error {
 }
 
 func (f *Files) open(ctx context.Context, path string) (*os.File, error) {
-	open := func() (*os.File, error) { return f.rules.open(path) }
+	open := func() (*os.File, error) { return f.rulesIn(ctx).open(path) }
 	return call(ctx, f, "open", path, func() (*os.File, error) { return openAs(ctx, open) }, f.close)
 }
 

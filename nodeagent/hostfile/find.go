@@ -78,7 +78,7 @@ func fileOf(f *api.BaseFile) basefile.File {
 // Open implements basefile.Finder. It opens only a file whose digest this agent has seen. It acts as the
 // agent, because the repository reads only pages that a guest has had.
 func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
-	ctx = As(ctx, nil)
+	ctx = context.WithValue(As(ctx, nil), exemptKey{}, len(m.files.exempt) > 0) // the rules have admitted it before
 	was, ok := m.digests.placeOf(f)
 	if !ok {
 		return nil, errors.New("this node has not looked for it yet")

@@ -122,6 +122,9 @@ func wantType(f *os.File, path, what string, want ...uint32) error {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return fmt.Errorf("stat %s: %w", path, err)
 	}
+	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		return fault.New(fault.Invalid, "%s is a directory, not %s", path, what)
+	}
 	if !slices.Contains(want, st.Mode&unix.S_IFMT) {
 		return fault.New(fault.Invalid, "%s is not %s", path, what)
 	}

@@ -104,10 +104,11 @@ func (m *Images) scanAll(ctx context.Context, bases *Bases) error {
 }
 
 func (m *Images) scan(ctx context.Context, f basefile.File) error {
-	if err := m.scanning.Acquire(ctx, 1); err != nil {
+	done, err := m.scanning.take(ctx, string(f.SHA256[:]))
+	if err != nil {
 		return err
 	}
-	defer m.scanning.Release(1)
+	defer done()
 	if m.Tables().Of(f) != nil { // another call has read it meanwhile
 		return nil
 	}

@@ -137,6 +137,9 @@ func Open(dir string) (*Journal, error) {
 	}
 	reserve(path)
 	err = db.Update(func(tx *bbolt.Tx) error {
+		if err := noteExempt(tx); err != nil {
+			return err
+		}
 		for _, name := range [][]byte{bucketClusters, bucketGuests, bucketRounds, bucketDigests} {
 			if _, err := tx.CreateBucketIfNotExists(name); err != nil {
 				return err

@@ -53,6 +53,13 @@ func NewJail(user, cgroups string, info probe.Info, log hclog.Logger) (Jail, err
 		if err != nil {
 			return Jail{}, err
 		}
+		if !mapped("uid_map", uid) || !mapped("gid_map", gid) {
+			if user != "" {
+				return Jail{}, fmt.Errorf("qemu_user: this user namespace has no IDs for %s; map them, or remove the key", user)
+			}
+			log.Warn("this user namespace has no user for QEMU, so QEMU runs as the agent's user")
+			uid, gid = 0, 0
+		}
 		j.UID, j.GID = uid, gid
 		if uid != 0 {
 			warnOfTracking(log)

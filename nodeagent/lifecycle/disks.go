@@ -38,6 +38,9 @@ func (b *builder) placeDisks(ctx context.Context) ([]qemu.Disk, error) {
 
 func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk, error) {
 	base, err := b.keeper.Images.OpenDisk(ctx, b.image, spec, &b.guest.Bases)
+	if g := b.guest.Spec; err == nil && b.image == nil { // a checkpoint needs its images as they are
+		err = b.keeper.Files.CheckContent(ctx, base, g.Kernel != "" || spec != g.Disks[0])
+	}
 	if err == nil && spec.Image != "" {
 		base, err = b.openStored(ctx, spec)
 	}

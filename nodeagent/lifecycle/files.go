@@ -15,6 +15,11 @@ import (
 // if there is one, else from the paths in the specification.
 func (b *builder) placeFiles(ctx context.Context) error {
 	g := b.guest
+	if b.image == nil {
+		if err := b.keeper.Files.CheckBootFiles(ctx, g.Spec.Kernel, g.Spec.Initrd); err != nil {
+			return err
+		}
+	}
 	for _, f := range []struct {
 		name, source string
 		path         *string

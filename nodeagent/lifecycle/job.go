@@ -46,7 +46,7 @@ func (k *Keeper) asUser(ctx context.Context, req *api.CreateGuestsRequest) (cont
 			return nil, fault.New(fault.Denied, "a job cannot adopt guests")
 		}
 	}
-	return hostfile.As(ctx, user), nil
+	return k.Files.For(hostfile.As(ctx, user), req.Cluster), nil
 }
 
 // joinJob moves the new QEMU of a job's guest into the job's control groups.
