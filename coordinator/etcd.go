@@ -98,6 +98,7 @@ func (c *Coordinator) withState(ctx context.Context, serve func(ctx context.Cont
 	if err := c.useEtcd(client); err != nil {
 		return err
 	}
+	c.createRepository(ctx, client)
 	return serve(ctx)
 }
 
@@ -127,6 +128,7 @@ func (c *Coordinator) withEmbedded(ctx context.Context, serve func(ctx context.C
 		}
 		ctx, cancel := joined(ctx, running)
 		defer cancel()
+		c.createRepository(ctx, client)
 		return serve(ctx)
 	})
 }
