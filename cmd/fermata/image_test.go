@@ -92,6 +92,8 @@ func TestImage_AddExportRemove(t *testing.T) {
 	exitsWith(t, 3, "image add x nowhere", "no such file")
 	exitsWith(t, 2, "image add x guest.raw", "--format")
 	exitsWith(t, 10, "image add half out.qcow2", "beyond the end of its file")
+	exitsWith(t, 3, "image show half", "fermata image list") // it was refused before anything was stored
+	exitsWith(t, 10, "image add half out.qcow2 --force", "beyond the end of its file")
 	exitsWith(t, 3, "image show half", "run it again")
 	exitsWith(t, 3, "image show golden", "fermata image list")
 	exitsWith(t, 4, "image export again out.qcow2", "exists already")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fermata/cmd/internal/operatortest"
+	"fermata/cmd/internal/view"
 )
 
 func TestClusterCheck_PrintsWhatCreateWouldSend(t *testing.T) {
@@ -44,4 +45,24 @@ func TestRestart_ExpandsRangesOfNodes(t *testing.T) {
 	if !strings.Contains(r.stderr, "node2: the node is listed twice") {
 		t.Errorf("stderr %q", r.stderr)
 	}
+}
+
+func TestClusterCheck_WarnsOfFilesThatImageAddRefuses(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	t.Setenv("FERMATA_REPOSITORY", filepath.Join(dir, "repo"))
+	for name, content := range map[string]string{
+		"page":   "<html>404</html>",
+		"c.yaml": "{name: c, guests: [{name: g, memory: 1G, kernel: page, disks: [{name: d, path: page, format: raw}]}]}",
+	} {
+		if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r := fermata(t, nil, "cluster", "check", "-f", "c.yaml"); strings.Count(r.stderr, "an HTML page") != 2 {
+		t.Errorf("stderr %q", r.stderr)
+	}
+	succeeds(t, nil, "repo", "create", "repo")
+	exitsWith(t, 2, "image add x page --format raw", "an HTML page")
+	document[view.BaseImage](t, "image", "add", "x", "page", "--format", "raw", "--force")
 }

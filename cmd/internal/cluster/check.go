@@ -20,15 +20,16 @@ func newClusterCheckCommand(o *operator) *cobra.Command {
 with all defaults, one entry for each guest, and absolute paths. The output is a
 valid specification. The command needs no coordinator and changes nothing.
 
-The nodes check the kernels and disk images when the cluster starts.`,
+It warns of kernels and disk images on this machine that a node would refuse.`,
 		Example: `  fermata cluster check -f configs/cluster.yaml
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
 		Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			_, canonical, err := LoadSpec(o.Env, file)
 			if err != nil {
 				return err
 			}
+			warnOfFiles(c.Context(), o.Env, canonical)
 			if o.Format == render.JSON {
 				if canonical, err = asJSON(canonical); err != nil {
 					return fmt.Errorf("convert specification: %w", err)

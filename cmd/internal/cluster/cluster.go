@@ -56,6 +56,7 @@ problem with its line. Relative paths are relative to the specification file.`,
 			if err != nil {
 				return err
 			}
+			warnOfFiles(c.Context(), o.Env, data)
 			return o.call(c.Context(), "create cluster "+name, func(conn *remote.Conn) error {
 				cluster, err := conn.CreateCluster(c.Context(), &api.CreateClusterRequest{SpecYaml: data})
 				if err != nil {

@@ -30,6 +30,7 @@ import (
 	"fermata/nodeagent"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 	"fermata/vmm/qemu"
 )
 
@@ -97,13 +98,13 @@ func (c *Config) applyDefaults() error {
 			return fmt.Errorf("find the fermata binary: %w", err)
 		}
 	}
-	if c.Dir, err = filepath.Abs(c.Dir); err != nil {
+	if c.Dir, err = typed.Abs(c.Dir); err != nil {
 		return fmt.Errorf("lab directory: %w", err)
 	}
 	if c.Repository == "" {
 		c.Repository = layout{c.Dir}.repository()
 	}
-	if c.Repository, err = filepath.Abs(c.Repository); err != nil {
+	if c.Repository, err = typed.Abs(c.Repository); err != nil {
 		return fmt.Errorf("repository: %w", err)
 	}
 	if c.NodeMemoryMiB == 0 {

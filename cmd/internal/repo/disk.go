@@ -17,6 +17,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/typed"
 	"fermata/vmm/diskfile"
 	"fermata/vmm/nbd"
 	"fermata/vmm/qmp"
@@ -190,7 +191,7 @@ func (o *operator) serveDisk(ctx context.Context, export nbd.Export, doc view.Sa
 		defer os.Remove(dir)
 		socket = filepath.Join(dir, "nbd")
 	}
-	if socket, err = filepath.Abs(socket); err != nil {
+	if socket, err = typed.Abs(socket); err != nil {
 		return err
 	}
 	if err := checkAbsent(socket); err != nil {

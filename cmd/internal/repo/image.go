@@ -17,7 +17,9 @@ import (
 	"fermata/imageio/repository"
 	"fermata/imageio/scrub"
 	"fermata/protocol/fault"
+	"fermata/protocol/typed"
 	"fermata/vmm/diskfile"
+	"fermata/vmm/filetype"
 	"fermata/vmm/qcow2"
 )
 
@@ -43,6 +45,10 @@ func imageFault(err error) error {
 		return fault.WithHint(err, "choose another name, or remove that image first")
 	case errors.Is(err, baseimage.ErrUnfinished):
 		return fault.WithHint(err, "if fermata image add was interrupted, run it again")
+	case errors.Is(err, filetype.ErrForeign):
+		return fault.WithHint(fault.Wrap(fault.Invalid, err, ""), "to store it as it is, give --format raw --force")
+	case errors.Is(err, filetype.ErrTruncated):
+		return fault.WithHint(fault.Wrap(fault.Corrupt, err, ""), "to store it as it is, give --force")
 	case errors.Is(err, diskfile.ErrAmbiguous):
 		return fault.WithHint(fault.Wrap(fault.Invalid, err, ""), "if you know the format, give --format raw or --format qcow2")
 	case errors.Is(err, diskfile.ErrInUse):
@@ -74,12 +80,16 @@ func addFormatFlag(c *cobra.Command, format *diskfile.Format, usage string) {
 func newImageAddCommand(o *operator) *cobra.Command {
 	var f repositoryFlags
 	var format diskfile.Format
+	var force bool
 	c := &cobra.Command{
 		Use:   "add NAME FILE",
 		Short: "Store a disk image in the repository",
 		Long: `Store a disk image in the repository. Specifications can then use it as the base
 of a disk, with "image: NAME". FILE is a raw image, a block device, or a qcow2
 image. It is not needed afterwards, and neither are its backing files.
+
+The command refuses a truncated file, and one that seems to be something else,
+such as a VMDK image, an archive or an error page.
 
 Zeros take no space, and data that the repository has is not stored again. If
 the command is interrupted, run it again, or use "fermata image remove".
@@ -90,7 +100,7 @@ that you trust, because it can name any file of this machine.`,
 		Args:    verb.Names("NAME", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return o.onRepository(c.Context(), &f, "add image "+args[0], "the image stays unfinished; add it again, or remove it", func(ctx context.Context, r *repository.Repository, m *meter) error {
-				img, err := addImage(ctx, r, args[0], args[1], format, m.bytes("add"))
+				img, err := addImage(ctx, r, args[0], args[1], format, force, m.bytes("add"))
 				if err != nil {
 					return imageFault(err)
 				}
@@ -100,11 +110,12 @@ that you trust, because it can name any file of this machine.`,
 	}
 	f.add(c)
 	addFormatFlag(c, &format, "file `format`: raw or qcow2")
+	c.Flags().BoolVar(&force, "force", false, "store it whatever it seems to be")
 	return o.Follows(c)
 }
 
-func addImage(ctx context.Context, r *repository.Repository, name, path string, format diskfile.Format, progress func(done, total int64)) (*baseimage.Image, error) {
-	path, err := filepath.Abs(path)
+func addImage(ctx context.Context, r *repository.Repository, name, path string, format diskfile.Format, force bool, progress func(done, total int64)) (*baseimage.Image, error) {
+	path, err := typed.Abs(path)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +127,11 @@ func addImage(ctx context.Context, r *repository.Repository, name, path string, 
 		return nil, fault.Wrap(fault.Invalid, err, "")
 	}
 	defer disk.Close() // opened for reading: nothing can be lost
+	if !force {
+		if err := disk.Check(ctx, false); err != nil {
+			return nil, err
+		}
+	}
 	if disk.Size() == 0 || disk.Size() > object.MaxImageBytes {
 		return nil, fault.New(fault.Invalid, "%s holds a disk of %d bytes, want 512 bytes to %d TiB", path, disk.Size(), object.MaxImageBytes>>40)
 	}

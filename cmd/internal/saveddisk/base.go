@@ -33,10 +33,49 @@ func (o *opener) base(ctx context.Context) (Content, error) {
 		return o.identified(ctx, files)
 	case len(o.Bases) == 1:
 		return o.disk.openChain(o.Bases[0], diskfile.Format(o.spec.Format))
+	case len(o.Bases) > 1:
+		return o.listed()
 	default:
 		return nil, fault.WithHint(fault.New(fault.Invalid, "this old checkpoint does not identify its base image %q", o.spec.Path),
 			"if you know that the file has not changed, name it with --base")
 	}
+}
+
+// listed returns the base image that consists of the files in o.Bases, the topmost first. The last one may
+// have backing files of its own.
+func (o *opener) listed() (_ Content, err error) {
+	var base outside
+	var layers []diskfile.Layer
+	format := diskfile.Format(o.spec.Format)
+	for i, path := range o.Bases {
+		last, as := i == len(o.Bases)-1, diskfile.Raw // without its backing files
+		if last {
+			as = format
+		}
+		found, err := openFiles(path, as)
+		if err != nil {
+			return nil, fault.Wrap(fault.Invalid, err, "")
+		}
+		o.disk.files, base.files = append(o.disk.files, found), append(base.files, found)
+		layers = append(append(layers, diskfile.Layer{File: found.Layers[0].File, Format: format}), found.Layers[1:]...)
+		if last {
+			break
+		}
+		var h qcow2.Header
+		if format == diskfile.QCOW2 {
+			h, err = diskfile.ReadHeader(path, found.Layers[0].File)
+		}
+		if err == nil && h.Backing == "" {
+			err = fmt.Errorf("%s has no backing file", path)
+		}
+		if err != nil {
+			return nil, fault.WithHint(fault.Wrap(fault.Invalid, err, ""),
+				"for this old checkpoint, give --base only for the images of this disk, the topmost first")
+		}
+		format = diskfile.Format(h.BackingFormat)
+	}
+	base.Disk, err = diskfile.Of(layers)
+	return base, fault.Wrap(fault.Invalid, err, "")
 }
 
 // identified returns the base image that consists of these files.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"runtime"
 	"sync"
 
@@ -15,6 +14,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/protocol/fault"
+	"fermata/protocol/typed"
 	"fermata/vmm/diskfile"
 	"fermata/vmm/qcow2"
 )
@@ -63,7 +63,7 @@ func (e *Export) openBacking(path string) (err error) {
 	if path == "" {
 		return fault.New(fault.Invalid, "its path is not known")
 	}
-	if e.Backing, err = filepath.Abs(path); err == nil {
+	if e.Backing, err = typed.Abs(path); err == nil {
 		e.below, err = e.disk.openChain(e.Backing, diskfile.Format(was.Format))
 	}
 	return err

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"fermata/cmd/internal/app"
+	"fermata/coordinator/spec"
+	"fermata/protocol/text"
+	"fermata/vmm/diskfile"
+	"fermata/vmm/filetype"
+)
+
+// filesBudget bounds the look at a specification's files, whose file system may hang.
+const filesBudget = 10 * time.Second
+
+// warnOfFiles prints a warning for each file of a specification that a node would refuse. Only the nodes can
+// decide: this machine may lack a file, or have another one at its path.
+func warnOfFiles(ctx context.Context, env *app.Env, canonical []byte) {
+	s, err := spec.Stored("", canonical)
+	if err != nil {
+		return // LoadSpec has checked it
+	}
+	ctx, cancel := context.WithTimeout(ctx, filesBudget)
+	defer cancel()
+	found := make(chan []error, 1)
+	go func() { found <- unfitFiles(ctx, s) }() // left behind if it hangs; the command ends soon
+	select {
+	case errs := <-found:
+		for _, err := range errs {
+			env.Notice("warning: the cluster will not start: %s", text.Shown(err.Error()))
+		}
+	case <-ctx.Done():
+	}
+}
+
+func unfitFiles(ctx context.Context, s *spec.Spec) (errs []error) {
+	type use struct {
+		path, with string
+		data       bool
+	}
+	seen := map[use]bool{}
+	once := func(u use, check func() error) {
+		if info, err := os.Stat(u.path); err == nil && info.Mode().IsRegular() && !seen[u] {
+			if err := check(); diskfile.Unfit(err) {
+				errs = append(errs, err)
+			}
+		}
+		seen[u] = true
+	}
+	for _, g := range s.Guests {
+		once(use{path: g.Kernel, with: g.Initrd}, func() error { return checkBootFiles(g.Kernel, g.Initrd) })
+		for i, d := range g.Disks {
+			once(use{d.Path, d.Format, i > 0 || g.Kernel != ""}, func() error {
+				chain, err := diskfile.Open(d.Path, diskfile.Format(d.Format))
+				if err != nil {
+					return err
+				}
+				return errors.Join(chain.Check(ctx, i > 0 || g.Kernel != ""), chain.Close())
+			})
+		}
+	}
+	return errs
+}
+
+func checkBootFiles(kernel, initrd string) error {
+	k, err := headOf(kernel)
+	if err == nil {
+		err = k.CheckKernel()
+	}
+	if err != nil || initrd == "" {
+		return err
+	}
+	i, err := headOf(initrd)
+	if err != nil {
+		return err
+	}
+	return i.CheckInitrd(k)
+}
+
+func headOf(path string) (filetype.File, error) {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() {
+		return filetype.File{}, errors.Join(err, os.ErrInvalid)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return filetype.File{}, err
+	}
+	head, err := filetype.Read(path, f, info.Size())
+	return head, errors.Join(err, f.Close())
+}
