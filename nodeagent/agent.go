@@ -51,6 +51,7 @@ type Agent struct {
 	incarnation string // immutable; drawn anew at every start of the agent
 
 	processors []*api.Processor // set by Run before the agent serves
+	numaNodes  uint32           // likewise
 
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
@@ -154,7 +155,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if p.qemu, err = a.probe(ctx, p.journal); err != nil {
 		return err
 	}
-	a.processors = a.probeProcessors(ctx, p.qemu)
+	a.processors, a.numaNodes = a.probeProcessors(ctx, p.qemu), a.countNUMANodes()
 	if p.jail, err = lifecycle.NewJail(a.cfg.QEMUUser, a.cfg.Cgroup, p.qemu, a.log); err != nil {
 		return err
 	}

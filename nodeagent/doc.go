@@ -16,6 +16,7 @@
 //
 //	capture     captures memory and disks as of one instant, live or by copying
 //	pacer       throttles storing while guests lack processors
+//	pinning     chooses processors and NUMA nodes for pinned guests
 //	hooks       runs a guest's commands and freezes its file systems around a cut
 //	diskmatch   compares the disks of an adopted QEMU with a checkpoint
 //	fabric      is the Ethernet switch between guests

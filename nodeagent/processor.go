@@ -2,7 +2,10 @@ package nodeagent
 
 import (
 	"context"
+	"os"
 
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/pinning"
 	"fermata/protocol/api"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
@@ -27,6 +30,22 @@ func (a *Agent) probeProcessors(ctx context.Context, info probe.Info) (all []*ap
 		}
 	}
 	return append(all, processorOf(qemu.KVM, p))
+}
+
+// countNUMANodes returns the number of NUMA nodes on which guests can run, or 0 if it is unknown.
+func (a *Agent) countNUMANodes() uint32 {
+	host, err := pinning.Read(os.DirFS("/"), os.Getpid(), 0)
+	if err != nil {
+		a.log.Warn("guests cannot be pinned on this node", "error", err)
+	}
+	return uint32(len(host))
+}
+
+func pinnedCPUs(g *guest.Guest) (cpus []uint32) {
+	for _, cpu := range g.Pinning.CPUs {
+		cpus = append(cpus, uint32(cpu))
+	}
+	return cpus
 }
 
 func processorOf(accel qemu.Accel, p probe.Processor) *api.Processor {

@@ -33,6 +33,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 		Jobs: a.cfg.Jobs.Attempts(), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(),
 	}
+	info.NumaNodes, info.HugePageBytes = a.numaNodes, a.keeper.HugePageBytes()
 	if id := a.cfg.Identity; id != nil {
 		info.CertificateNotAfterUnixNs = id.NotAfter().UnixNano()
 	}
@@ -92,7 +93,7 @@ func (a *Agent) statusOf(g *guest.Guest) *api.GuestStatus {
 	return &api.GuestStatus{
 		Cluster: g.Cluster, Name: g.Spec.Name, Node: a.cfg.Name, State: api.GuestState_GUEST_STATE_UNKNOWN,
 		MemoryBytes: g.Spec.MemoryBytes, Vcpus: g.Spec.Vcpus, Adopted: g.Adopted(), Epoch: g.Epoch,
-		DiskMissingBytes: uint64(disks.MissingBytes), Reason: disks.Problem,
+		DiskMissingBytes: uint64(disks.MissingBytes), Reason: disks.Problem, PinnedCpus: pinnedCPUs(g),
 	}
 }
 

@@ -81,7 +81,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 	guests := make([]placement.Guest, 0, len(s.Guests))
 	wanted := slices.Clone(w.Nodes)
 	for _, g := range s.Guests {
-		guests = append(guests, placement.Guest{Name: g.Name, Memory: g.MemoryBytes, VCPUs: g.VCPUs, Pin: g.Node, Unfit: cannot[g.Name]})
+		guests = append(guests, placement.Guest{Name: g.Name, Memory: g.MemoryBytes, VCPUs: g.VCPUs, Exclusive: g.Pin, Pin: g.Node, Unfit: cannot[g.Name]})
 		if on, given := w.On[g.Name]; given {
 			wanted = append(wanted, on)
 		} else if g.Node != "" {
@@ -191,6 +191,7 @@ func room(v *inventory.Node, replaces string) placement.Node {
 			}
 		} else {
 			n.VCPUs += g.GetVcpus()
+			n.Reserved += uint32(len(g.GetPinnedCpus()))
 		}
 	}
 	return n

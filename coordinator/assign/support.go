@@ -31,6 +31,9 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 			return fmt.Sprintf("the agent of node %s is too old for disk %s: it does not know image, size, bus, cdrom and no_flush; upgrade it", node.GetName(), d.Name)
 		}
 	}
+	if why := unsuitedLayout(g, node); why != "" {
+		return why
+	}
 	can := node.GetQemuSupport()
 	if can == nil || g.Adopt != "" {
 		return ""

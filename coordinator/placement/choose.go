@@ -12,25 +12,39 @@ type room struct {
 	free   uint64
 	cpus   uint64 // at least 1
 	vcpus  uint64
-	guests int // of this plan
+	spare  uint32 // processors that no guest has reserved
+	guests int    // of this plan
 }
 
 func roomsOf(nodes []Node) (rooms []*room, byName map[string]*room) {
 	byName = map[string]*room{}
 	for _, n := range nodes {
 		r := &room{name: n.Name, free: n.MemoryFree, cpus: max(uint64(n.CPUs), 1), vcpus: uint64(n.VCPUs)}
+		r.spare = n.CPUs - min(n.CPUs, n.Reserved)
 		rooms = append(rooms, r)
 		byName[n.Name] = r
 	}
 	return rooms, byName
 }
 
-func (r *room) fits(g Guest) bool { return g.Memory <= r.free }
+func (r *room) fits(g Guest) bool { return g.Memory <= r.free && (!g.Exclusive || g.VCPUs <= r.spare) }
+
+// misfit describes why g does not fit.
+func (r *room) misfit(g Guest, bound bool) Misfit {
+	m := Misfit{Guest: g.Name, Needs: g.Memory, Node: r.name, Free: r.free, Pinned: bound}
+	if g.Memory <= r.free && g.Exclusive {
+		m.NeedsCPUs, m.FreeCPUs = g.VCPUs, r.spare
+	}
+	return m
+}
 
 func (r *room) put(g Guest) {
 	r.free -= g.Memory
 	r.vcpus += uint64(g.VCPUs)
 	r.guests++
+	if g.Exclusive {
+		r.spare -= g.VCPUs
+	}
 }
 
 // chooser picks a room for g from those that have space for it. There is at least one.
@@ -56,7 +70,7 @@ func place(nodes []Node, guests []Guest, fixed map[string]string, choose chooser
 		}
 		r := byName[node]
 		if !r.fits(g) {
-			misfits = append(misfits, Misfit{Guest: g.Name, Needs: g.Memory, Node: r.name, Free: r.free, Pinned: true})
+			misfits = append(misfits, r.misfit(g, true))
 			continue
 		}
 		r.put(g)
@@ -78,7 +92,7 @@ func place(nodes []Node, guests []Guest, fixed map[string]string, choose chooser
 				able = rooms
 			}
 			best := slices.MaxFunc(able, func(a, b *room) int { return cmp.Compare(a.free, b.free) })
-			misfits = append(misfits, Misfit{Guest: g.Name, Needs: g.Memory, Node: best.name, Free: best.free})
+			misfits = append(misfits, best.misfit(g, false))
 			continue
 		}
 		r := choose(fitting, g)

@@ -3,7 +3,8 @@
 // order.
 //
 // Memory is a hard limit: a plan never uses more than a node has free. Processors are a
-// soft one: they may be overcommitted, evenly, because a slow guest still runs.
+// soft one: they may be overcommitted, evenly, because a slow guest still runs. But no two
+// guests reserve the same processor.
 package placement
 
 import (
@@ -23,6 +24,7 @@ type Node struct {
 	MemoryFree uint64 // bytes available to further guests
 	CPUs       uint32
 	VCPUs      uint32 // virtual processors of the guests that are already there
+	Reserved   uint32 // processors that those guests have to themselves
 }
 
 // Guest is a guest to be placed.
@@ -32,6 +34,8 @@ type Guest struct {
 	VCPUs  uint32
 	Pin    string   // the only node it may run on; empty: any
 	Unfit  []string // nodes on which it cannot run
+
+	Exclusive bool // it reserves a processor for each virtual one
 }
 
 // Restrictions are an operator's wishes for a placement.
@@ -55,9 +59,15 @@ type Misfit struct {
 	Node   string // the node to which the guest is bound, or the one with the most memory left
 	Free   uint64 // bytes left there
 	Pinned bool   // the guest is bound to Node
+
+	// NeedsCPUs is not 0 if Node has the memory, but only FreeCPUs processors that are not reserved.
+	NeedsCPUs, FreeCPUs uint32
 }
 
 func (m Misfit) String() string {
+	if m.NeedsCPUs != 0 {
+		return fmt.Sprintf("guest %s needs %d processors to itself (pin), node %s has %d left", m.Guest, m.NeedsCPUs, m.Node, m.FreeCPUs)
+	}
 	needs, free := sizes(m.Needs, m.Free)
 	if m.Pinned {
 		return fmt.Sprintf("guest %s needs %s, node %s has %s free", m.Guest, needs, m.Node, free)

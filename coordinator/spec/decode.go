@@ -197,7 +197,7 @@ func (s *Spec) decodePolicies(at place) {
 }
 
 // templateKeys are the keys of defaults. A guest can have the same keys.
-var templateKeys = []string{"memory", "vcpus", "accel", "machine", "cpu", "cpu_requested", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
+var templateKeys = []string{"memory", "vcpus", "sockets", "cores", "threads", "numa_nodes", "pin", "huge_pages", "accel", "machine", "cpu", "cpu_requested", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
 
 // guestKeys are the keys of one entry of guests.
 var guestKeys = append([]string{"name", "count", "prefix", "adopt"}, templateKeys...)

@@ -57,6 +57,10 @@ type (
 		NICs    []fileNIC  `yaml:"nics,omitempty"`
 		Node    string     `yaml:"node,omitempty"`
 
+		Topology  Topology `yaml:",inline"`
+		Pin       bool     `yaml:"pin,omitempty"`
+		HugePages bool     `yaml:"huge_pages,omitempty"`
+
 		GuestAgent     bool `yaml:"guest_agent,omitempty"`
 		GuestTool      bool `yaml:"guest_tool,omitempty"`
 		WatchdogDevice bool `yaml:"watchdog_device,omitempty"`
@@ -160,6 +164,7 @@ func fileGuestOf(g *Guest) fileGuest {
 		Cmdline: escape(g.Cmdline),
 		Node:    g.Node,
 
+		Topology: g.Topology, Pin: g.Pin, HugePages: g.HugePages,
 		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice,
 		Hooks: g.Hooks, ExcludedMemory: fileRanges(g.ExcludedMemory),
 	}

@@ -37,6 +37,7 @@ func SameMachines(now, then *Spec) error {
 		}
 		differ(is.Name, "memory", is.MemoryBytes, held.MemoryBytes)
 		differ(is.Name, "vcpus", is.VCPUs, held.VCPUs)
+		differ(is.Name, "topology", is.Topology, held.Topology)
 		differ(is.Name, "disks", len(is.Disks), len(held.Disks))
 		differ(is.Name, "guest agent", is.GuestAgent, held.GuestAgent)
 		differ(is.Name, "guest tool", is.GuestTool, held.GuestTool)

@@ -144,6 +144,10 @@ type Guest struct {
 	WatchdogDevice bool   // the guest has a device that ends it if it hangs
 	Hooks          *Hooks // nil: none; shared between guests
 
+	Topology  Topology
+	Pin       bool // each vCPU has a processor of the node to itself, and memory is on the same NUMA node
+	HugePages bool // it runs only on nodes whose guests get huge pages
+
 	// OpenMachine and OpenCPU are set while Machine and CPU are only fallbacks, which the
 	// coordinator replaces by what the nodes offer. Encode omits such values.
 	OpenMachine, OpenCPU bool
@@ -210,6 +214,9 @@ func (s *Spec) GuestSpecs() []*api.GuestSpec {
 			GuestTool:      g.GuestTool,
 			WatchdogDevice: g.WatchdogDevice,
 			Hooks:          g.Hooks.api(),
+			Topology:       g.Topology.api(),
+			Pin:            g.Pin,
+			HugePages:      g.HugePages,
 		}
 		for _, r := range g.ExcludedMemory {
 			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})

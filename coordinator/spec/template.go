@@ -16,6 +16,7 @@ import (
 type template struct {
 	guestBase Guest // without names and texts with variables
 	hasMemory bool
+	hasVCPUs  bool
 	nodes     []string // one for all guests, or one for each; see pinned
 
 	kernel, initrd, cmdline pattern
@@ -63,8 +64,9 @@ func decodeTemplate(f map[string]place) *template {
 		g.MemoryBytes = p.memory()
 	}
 	if p, given := f["vcpus"]; given {
-		g.VCPUs = p.number(1, maxVCPUs)
+		g.VCPUs, t.hasVCPUs = p.number(1, maxVCPUs), true
 	}
+	g.decodeTopology(f)
 	if p, given := f["accel"]; given {
 		g.Accel = p.oneOf("kvm", "tcg", "auto")
 	}
@@ -165,11 +167,12 @@ func (t *template) decodeNICs(at place) {
 	}
 }
 
-// check finds contradictions between values.
+// check finds contradictions between values, and completes the topology.
 func (t *template) check(at place) {
 	if !t.hasMemory {
 		missing(at, "memory")
 	}
+	t.guestBase.completeTopology(at, t.hasVCPUs)
 	if t.guestBase.Hooks != nil && !t.guestBase.GuestAgent {
 		at.problem("hooks need guest_agent: true")
 	}

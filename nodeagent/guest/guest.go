@@ -19,7 +19,7 @@ import (
 
 // Guest is one guest. While it is one of its Cluster's complete guests, its exported fields are
 // immutable. Before and after that, only the holder of the cluster's turn may access them, except
-// Cluster, Spec, Dir, Epoch and Process, which never change.
+// Cluster, Spec, Dir, Epoch, Pinning and Process, which never change.
 type Guest struct {
 	Cluster  string
 	Spec     *api.GuestSpec
@@ -32,6 +32,7 @@ type Guest struct {
 	Lacked   journal.Lacked // memory blocks missing when the guest was restored
 	Epoch    uint64         // epoch in which the guest's incarnation began
 	Origin   Origin
+	Pinning  qemu.Pinning
 
 	Bases          hostfile.Bases  // images below the guest's disks
 	ExcludedMemory *ExcludedMemory // nil until Machine is set

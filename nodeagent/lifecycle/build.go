@@ -145,6 +145,9 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err := k.joinJob(g); err != nil {
 		return err
 	}
+	if err := launched.Pin(ctx); err != nil {
+		return err
+	}
 	return k.Wire.Belongs(g)
 }
 
@@ -166,7 +169,7 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 	return qemu.Config{
 		Binary: k.Binary, Name: g.Spec.Name,
 		Accel: qemu.Accel(g.Spec.Accel), Machine: g.Spec.Machine, CPU: g.Spec.Cpu,
-		MemoryBytes: g.Spec.MemoryBytes, VCPUs: int(g.Spec.Vcpus),
+		MemoryBytes: g.Spec.MemoryBytes, VCPUs: int(g.Spec.Vcpus), Topology: topologyOf(g.Spec), Pinning: g.Pinning,
 		Kernel: g.Boot.Kernel, Initrd: g.Boot.Initrd, Cmdline: g.Spec.Cmdline,
 		Disks: disks, NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
 		WatchdogDevice: g.Spec.WatchdogDevice,

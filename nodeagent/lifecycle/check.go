@@ -54,7 +54,8 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		return err
 	}
 	_, err = k.loading(create)
-	errs := []error{err, k.checkRoom(create), k.checkBridges(create)}
+	_, pinErr := k.choosePins(create.Guests, create.Cluster)
+	errs := []error{err, pinErr, k.checkRoom(create), k.checkBridges(create)}
 	reader, err := k.openImages(ctx, create)
 	errs = append(errs, err)
 	for i, spec := range create.Guests {

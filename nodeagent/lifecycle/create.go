@@ -155,8 +155,8 @@ func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
 	}
 }
 
-// reserve adds the missing guests to the cluster, so that their memory counts as used from now on.
-// It refuses them if the node does not have enough memory.
+// reserve adds the missing guests to the cluster, so that their memory and their pinned processors
+// count as used from now on. It refuses them if the node does not have enough of either.
 func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing []int) ([]*builder, error) {
 	k.room.Lock()
 	defer k.room.Unlock()
@@ -175,7 +175,16 @@ func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing
 		}
 		builders = append(builders, b)
 	}
+	var specs []*api.GuestSpec
 	for _, b := range builders {
+		specs = append(specs, b.guest.Spec)
+	}
+	pins, err := k.choosePins(specs, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range builders {
+		b.guest.Pinning = pins[b.guest.Spec.Name]
 		c.Add(b.guest)
 	}
 	return builders, nil

@@ -52,7 +52,7 @@ func (launched) checkLazy(*api.GuestSpec) error { return nil }
 
 func (launched) check(ctx context.Context, c *guestCheck) error {
 	c.space.addGuest(c.spec)
-	errs := []error{c.bootFiles(ctx), c.disks(ctx)}
+	errs := []error{c.bootFiles(ctx), c.disks(ctx), c.keeper.checkHugePages(c.spec)}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
 	}
@@ -75,6 +75,7 @@ func (adopted) checkSpec(spec *api.GuestSpec) error {
 		return fault.New(fault.Invalid, "guest %s: adopt: path %q is not absolute", spec.GetName(), spec.Adopt)
 	}
 	if spec.MemoryBytes != 0 || spec.Vcpus != 0 || spec.Machine != "" || spec.Cpu != "" || spec.Accel != "" ||
+		spec.Topology != nil || spec.Pin || spec.HugePages ||
 		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool || spec.WatchdogDevice || spec.Hooks != nil {
 		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
 	}

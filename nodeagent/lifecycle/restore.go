@@ -152,7 +152,7 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, mem.Offset, int64(mem.Size)); err != nil {
 		return fmt.Errorf("clear memory file: %w", err)
 	}
-	if b.guest.Spec.Job != nil {
+	if b.guest.Spec.Job != nil || b.guest.Spec.Pin { // on hugetlbfs, only QEMU's mapping is bound to a NUMA node
 		dst, err := throughProcess(b.guest.Machine.PID(), f, mem)
 		if err != nil {
 			return err

@@ -6,10 +6,11 @@ const (
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
+	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
-	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest, FeatureWatchdogDevice}
+	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest, FeatureTopology, FeatureWatchdogDevice}
 }

@@ -50,8 +50,8 @@ func (k MemoryKind) anonymous(info probe.Info, memoryDir string, probeShared, pr
 	return info.HasXenSave && probeShared() != nil && probeAnonymous() == nil
 }
 
-// anonymousVersion is the version of the State of a machine with anonymous RAM. An agent that knows only
-// stateVersion must not attach to it, because it would take the empty RAM file for the guest's memory.
+// anonymousVersion is the version of the State of a machine with anonymous RAM, or with several RAM files. An agent
+// that knows only stateVersion must not attach to it, because it would take one RAM file for the guest's memory.
 const anonymousVersion = 2
 
 // withAnonymousRAM returns the State of a machine that has just been launched, with the addresses of its RAM.
@@ -76,5 +76,9 @@ func (s State) memory() []vmm.Memory {
 	if s.AnonymousMemory != nil {
 		return s.AnonymousMemory
 	}
-	return []vmm.Memory{{Name: ramID, Path: s.MemoryPath, Size: s.Config.MemoryBytes}}
+	var blocks []vmm.Memory
+	for i, f := range s.ramFiles() {
+		blocks = append(blocks, vmm.Memory{Name: blockID(i), Path: f.Path, Size: s.Config.blockBytes()})
+	}
+	return blocks
 }

@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// ramID is the name of the one RAM block.
-const ramID = "ram0"
-
 // Descriptor numbers of the monitors' listeners in QEMU; see firstNICFile.
 const (
 	qmpFD      = 3
@@ -33,11 +30,10 @@ func (c Config) arguments() []string {
 		"-msg", "timestamp=on",
 		"-S",
 		"-accel", c.accelArgument(),
-		"-machine", c.Machine + ",memory-backend=" + ramID + ",vmport=off,dump-guest-core=off",
+		"-machine", c.Machine + c.machineMemory() + ",vmport=off,dump-guest-core=off",
 		"-cpu", c.cpuArgument(),
 		"-smp", c.smpArgument(),
 		"-m", fmt.Sprintf("size=%dM", c.MemoryBytes/mib),
-		"-object", c.memoryObject(),
 		"-rtc", "base=utc,clock=vm",
 		"-chardev", fmt.Sprintf("socket,id=qmp,fd=%d,server=on,wait=off", qmpFD),
 		"-qmp", "chardev:qmp",
@@ -46,6 +42,7 @@ func (c Config) arguments() []string {
 		"-add-fd", fmt.Sprintf("fd=%d,set=%[1]d", c.inheritedFD(inheritedConsole)),
 		"-chardev", fmt.Sprintf("file,id=console,append=on,path=/dev/fdset/%d", c.inheritedFD(inheritedConsole)),
 	}
+	args = append(args, c.memoryArguments()...)
 	if c.Confine.Sandbox {
 		args = append(args, "-sandbox", sandbox)
 	}
@@ -148,30 +145,13 @@ func (c Config) sleepGlobals() []string {
 	return []string{device + ".disable_s3=1", device + ".disable_s4=1"}
 }
 
-func (c Config) memoryObject() string {
-	if c.AnonymousRAM {
-		// KSM would remove the write protection of the pages that it merges.
-		return fmt.Sprintf("memory-backend-ram,id=%s,size=%d,merge=off,x-use-canonical-path-for-ramblock-id=off",
-			ramID, c.MemoryBytes)
-	}
-	return jsonArgument(map[string]any{
-		"qom-type": "memory-backend-file",
-		"id":       ramID,
-		"size":     c.MemoryBytes,
-		"mem-path": c.inheritedPath(inheritedRAM),
-		"share":    true,
-		// With the default, machine types up to 3.1 name the block /objects/ram0.
-		"x-use-canonical-path-for-ramblock-id": false,
-	})
-}
-
 // blockNode returns the name of disk i's block node. It uses the number, because
 // QEMU limits such names to 31 characters.
 func blockNode(i int) string { return "disk" + strconv.Itoa(i) }
 
 func netdevID(nic string) string { return "net-" + nic }
 
-// jsonArgument renders maps of strings, numbers and booleans, which always
+// jsonArgument renders maps of strings, numbers, lists and booleans, which always
 // marshal.
 func jsonArgument(v map[string]any) string {
 	b, err := json.Marshal(v)
@@ -187,6 +167,9 @@ func jsonArgument(v map[string]any) string {
 // virtio queue can then be lost (fixed in QEMU 8.1, commit c914d46d0a). The value does
 // not depend on the accelerator, so that the machine is the same under all of them.
 func (c Config) smpArgument() string {
+	if t := c.Topology; t != (Topology{}) && c.VCPUs > 1 {
+		return fmt.Sprintf("%d,sockets=%d,cores=%d,threads=%d", c.VCPUs, t.Sockets, t.Cores, t.Threads)
+	}
 	if c.VCPUs == 1 {
 		return "1,maxcpus=2,sockets=2,cores=1,threads=1"
 	}

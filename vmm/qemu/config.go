@@ -85,6 +85,9 @@ type Config struct {
 	MemoryBytes uint64 `json:"memory_bytes"` // a multiple of 1 MiB, at least minMemory
 	VCPUs       int    `json:"vcpus"`
 
+	Topology Topology `json:"topology,omitzero"`
+	Pinning  Pinning  `json:"pinning,omitzero"`
+
 	Kernel  string `json:"kernel,omitempty"` // empty: the guest boots from its disks
 	Initrd  string `json:"initrd,omitempty"`
 	Cmdline string `json:"cmdline,omitempty"`

@@ -30,6 +30,7 @@ type Fingerprint struct {
 	CPULacks   string `json:"cpu_lacks,omitempty"`
 
 	VCPUs        int      `json:"vcpus"`
+	Topology     Topology `json:"topology,omitzero"`
 	MemoryBytes  uint64   `json:"memory_bytes"`
 	Devices      []string `json:"devices"` // device arguments in order, with bus addresses, without paths
 	KernelSHA256 string   `json:"kernel_sha256,omitempty"`
@@ -59,6 +60,7 @@ func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 		CPU:          c.CPU,
 		Accel:        c.Accel,
 		VCPUs:        c.VCPUs,
+		Topology:     c.Topology,
 		MemoryBytes:  c.MemoryBytes,
 		Devices:      c.devices(),
 		KernelSHA256: kernel,
@@ -83,6 +85,7 @@ func (d Fingerprint) Compatible(host Fingerprint) error {
 		p.unless(false, "missing cpu features: the guest was saved with %s, which it would not get here", strings.Join(lost, ", "))
 	}
 	same(&p, "vcpus", d.VCPUs, host.VCPUs)
+	same(&p, "topology", d.Topology, host.Topology)
 	same(&p, "memory", d.MemoryBytes, host.MemoryBytes)
 	same(&p, "kernel", d.KernelSHA256, host.KernelSHA256)
 	same(&p, "initrd", d.InitrdSHA256, host.InitrdSHA256)

@@ -58,7 +58,7 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := createRAM(cfg); err != nil {
 		return nil, err
 	}
-	steps.Add(func(context.Context) error { return removeFiles(cfg.memoryPath()) })
+	steps.Add(func(context.Context) error { return removeFiles(cfg.blockPaths()...) })
 	fingerprinted := fingerprintAside(cfg, info)
 	proc, startErr := cfg.start(&steps)
 	d, err := fingerprinted()
@@ -228,6 +228,12 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 		return nil, err
 	}
 	order = append(order, inherited...) // inheritedFD
+	blocks, err := c.openFurtherBlocks()
+	files = append(files, blocks...)
+	if err != nil {
+		return nil, err
+	}
+	order = append(order, blocks...) // inheritedBlock
 	proc, err := c.startProcess(order, steps)
 	if err != nil {
 		return nil, err

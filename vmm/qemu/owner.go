@@ -94,8 +94,11 @@ func (launched) kill(ctx context.Context, proc *process.Process) error { return 
 // remove deletes the machine's files, but not those of a later machine in the same directory.
 // It deletes the record last, so that the rest can still be found if we die in between.
 func (o launched) remove() error {
-	if ram, err := inode(o.MemoryPath); err == nil && ram == o.MemoryInode {
-		if err := removeFiles(o.MemoryPath); err != nil {
+	for _, f := range o.ramFiles() {
+		if !f.isAt(f.Path) {
+			continue
+		}
+		if err := removeFiles(f.Path); err != nil {
 			return err
 		}
 	}

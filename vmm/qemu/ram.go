@@ -14,7 +14,7 @@ import (
 	"fermata/vmm"
 )
 
-// createRAM creates the RAM file, which is sparse and empty. It refuses a file
+// createRAM creates the RAM files, which are sparse and empty. It refuses a file
 // system whose pages cannot be write-protected one by one, and one without enough
 // free space: on a full tmpfs, the guest would die of SIGBUS at some later write.
 //
@@ -32,13 +32,22 @@ func createRAM(c Config) error {
 	if err := fitForRAM(c, fs, 0); err != nil && !sparse {
 		return fmt.Errorf("memory dir %s: %w", c.MemoryDir, err)
 	}
-	path := c.memoryPath()
+	paths := c.blockPaths()
+	for i, path := range paths {
+		if err := c.createRAMFile(path); err != nil {
+			return errors.Join(err, removeFiles(paths[:i]...))
+		}
+	}
+	return nil
+}
+
+func (c Config) createRAMFile(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("create guest memory: %w", err)
 	}
 	if !c.AnonymousRAM {
-		err = f.Truncate(int64(c.MemoryBytes))
+		err = f.Truncate(int64(c.blockBytes()))
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return errors.Join(fmt.Errorf("create guest memory: %w", err), os.Remove(path))
@@ -55,8 +64,8 @@ func fitForRAM(c Config, fs unix.Statfs_t, freed uint64) error {
 	switch fs.Type {
 	case unix.TMPFS_MAGIC:
 	case unix.HUGETLBFS_MAGIC:
-		if page := uint64(fs.Bsize); c.MemoryBytes%page != 0 {
-			return fmt.Errorf("%w: %d bytes of guest memory are not a multiple of the page size, %d", vmm.ErrUnfitMemory, c.MemoryBytes, page)
+		if page := uint64(fs.Bsize); c.blockBytes()%page != 0 {
+			return fmt.Errorf("%w: %d bytes of guest memory are not a multiple of the page size, %d", vmm.ErrUnfitMemory, c.blockBytes(), page)
 		}
 	default:
 		return fmt.Errorf("%w: its file system is neither tmpfs nor hugetlbfs (type %#x)", vmm.ErrUnfitMemory, fs.Type)

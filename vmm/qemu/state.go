@@ -34,6 +34,9 @@ type State struct {
 	ConsolePath  string `json:"console_path"`
 	LogPath      string `json:"log_path"` // QEMU's own messages
 
+	// FurtherRAM holds the files of the RAM blocks behind the first, if the machine has several NUMA nodes.
+	FurtherRAM []RAMFile `json:"further_ram,omitempty"`
+
 	// AnonymousMemory is where the process has the guest's RAM, if Config.AnonymousRAM is set.
 	AnonymousMemory []vmm.Memory `json:"anonymous_memory,omitempty"`
 
@@ -43,7 +46,7 @@ type State struct {
 }
 
 func newState(c Config, d Fingerprint, pid int) (State, error) {
-	ram, err := inode(c.memoryPath())
+	ram, err := findRAMFiles(c)
 	if err != nil {
 		return State{}, err
 	}
@@ -52,13 +55,13 @@ func newState(c Config, d Fingerprint, pid int) (State, error) {
 		return State{}, err
 	}
 	version := stateVersion
-	if c.AnonymousRAM {
+	if c.AnonymousRAM || len(ram) > 1 {
 		version = anonymousVersion
 	}
 	return State{
 		Version: version, PID: id.PID, Started: id.Started, BootID: id.BootID,
 		Config: c, Fingerprint: d,
-		MemoryPath: c.memoryPath(), MemoryInode: ram,
+		MemoryPath: ram[0].Path, MemoryInode: ram[0].Inode, FurtherRAM: append([]RAMFile(nil), ram[1:]...),
 		QMPPath: c.qmpPath(), WatchdogPath: c.watchdogPath(),
 		ConsolePath: c.consolePath(), LogPath: c.logPath(),
 	}, nil

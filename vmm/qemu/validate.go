@@ -63,6 +63,7 @@ func (c Config) Validate() error {
 	p.unless(slices.Contains([]SaveMethod{SaveAuto, SaveXen, SaveMigrate}, c.Save), "save method %q: want xen, migrate or nothing", c.Save)
 	p.unless(filepath.IsAbs(c.Dir), "dir %q: want an absolute path", c.Dir)
 	p.unless(filepath.IsAbs(c.MemoryDir), "memory dir %q: want an absolute path", c.MemoryDir)
+	c.validateTopology(&p)
 	c.validateDisks(&p)
 	c.Confine.validate(&p)
 	c.validateNICs(&p)

@@ -78,6 +78,8 @@ type Guest struct {
 	Ended  Instant `json:"ended"`  // null if it has not ended, or if the time is unknown
 
 	DiskMissingBytes uint64 `json:"disk_missing_bytes"` // data of lazy disks that its node has not copied yet
+
+	PinnedCPUs []uint32 `json:"pinned_cpus,omitempty"` // processor of the node for each vCPU, if the guest is pinned
 }
 
 // NIC is one network card of a guest, with the fabric's counters.
@@ -145,6 +147,7 @@ func ofGuest(m *api.GuestStatus) Guest {
 		State:       word("GUEST_STATE_", m.GetState().String()),
 		MemoryBytes: m.GetMemoryBytes(),
 		VCPUs:       m.GetVcpus(),
+		PinnedCPUs:  m.GetPinnedCpus(),
 		PID:         m.GetPid(),
 		Adopted:     m.GetAdopted(),
 		NICs:        collect(m.GetNics(), ofNIC, func(n NIC) string { return n.Name }),
