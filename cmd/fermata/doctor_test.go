@@ -1,16 +1,20 @@
 package main
 
 import (
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/doctor"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
+	"fermata/protocol/wait/waittest"
 	"fermata/vmm/qemu/qemutest"
 )
 
@@ -37,16 +41,50 @@ func examine(t *testing.T, settings string, flags ...string) (checks map[string]
 	if after := files(); !slices.Equal(before, after) {
 		t.Errorf("files before: %q, after: %q", before, after)
 	}
+	if left := runningIn(t, head); len(left) > 0 {
+		t.Errorf("still running: %q", left)
+	}
+	return checks, failed
+}
+
+// runningIn returns the command lines that name a file of the machine.
+func runningIn(t *testing.T, m machineDir) (found []string) {
+	t.Helper()
 	commands, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, path := range commands {
-		if line, _ := os.ReadFile(path); strings.Contains(string(line), string(head)) { // it may have ended
-			t.Errorf("still runs: %q", line)
+		if line, _ := os.ReadFile(path); strings.Contains(string(line), string(m)) { // it may have ended
+			found = append(found, string(line))
 		}
 	}
-	return checks, failed
+	return found
+}
+
+func TestDoctor_ThatIsKilledLeavesNoGuest(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.Root)
+	head, _ := initHead(t)
+	head.confine(t, "agent.yaml")
+	cmd := exec.Command(os.Args[0], "doctor", "--dir", string(head))
+	cmd.Env = append(os.Environ(), playProgram+"=1")
+	if err := errors.Join(os.Mkdir(head.file("state"), 0o700), cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := cmd.Process.Kill(); err != nil || cmd.Wait() == nil {
+			t.Errorf("the doctor has ended by itself: %v", err)
+		}
+		// The data plane runs for as long as a guest does.
+		waittest.Until(t, 2*time.Minute, "nothing is left", func() bool { return len(runningIn(t, head)) == 0 })
+	})
+	waittest.Until(t, 2*time.Minute, "the guest runs", func() bool {
+		consoles, _ := filepath.Glob(head.file("state/doctor*/state/guests/*/console*")) // well-formed
+		return slices.ContainsFunc(consoles, func(path string) bool {
+			output, _ := os.ReadFile(path) // the next look may succeed
+			return strings.Contains(string(output), "#")
+		})
+	})
 }
 
 func TestDoctor_TakesAGuestThroughItsLife(t *testing.T) {

@@ -46,9 +46,10 @@ type site struct {
 
 // process is a daemon of a site.
 type process struct {
-	name  string
-	cmd   *exec.Cmd
-	ended chan struct{} // closed when cmd has been waited for
+	name   string
+	cmd    *exec.Cmd
+	tether *os.File      // closing it ends the daemon
+	ended  chan struct{} // closed when cmd has been waited for
 }
 
 func (s *site) path(name string) string { return filepath.Join(s.dir, name) }
@@ -181,18 +182,29 @@ func dropEqual(n, zero *yaml.Node) {
 	}
 }
 
-// start starts a daemon. If this process is killed, the daemon ends, too, and takes the guest with it.
+// tethered is a script that becomes its arguments, which get one SIGINT when standard input ends. So they end even
+// if this process is killed. PR_SET_PDEATHSIG would send a signal for each of our threads, and at a second one, the
+// agent leaves its guest behind.
+const tethered = `exec 3<&0 </dev/null; (read -r line <&3; kill -INT $$) & exec "$@" 3<&-`
+
+// start starts a daemon.
 func (s *site) start(name string, args ...string) error {
 	log, err := os.Create(s.path(name + ".log"))
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(s.program, append([]string{name, "--config", s.path(name + ".yaml")}, args...)...)
-	cmd.Stderr, cmd.SysProcAttr = log, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGINT}
-	if err := errors.Join(cmd.Start(), log.Close()); cmd.Process == nil {
-		return err
+	theirs, tether, err := os.Pipe()
+	if err != nil {
+		return errors.Join(err, log.Close())
 	}
-	p := &process{name: name, cmd: cmd, ended: make(chan struct{})}
+	cmd := exec.Command("/bin/sh", "-c", tethered, "sh", s.program, name, "--config", s.path(name+".yaml"))
+	cmd.Args = append(cmd.Args, args...)
+	// The group also keeps the daemon's process ID from being used again before the signal is sent.
+	cmd.Stdin, cmd.Stderr, cmd.SysProcAttr = theirs, log, &syscall.SysProcAttr{Setpgid: true}
+	if err := errors.Join(cmd.Start(), theirs.Close(), log.Close()); cmd.Process == nil {
+		return errors.Join(err, tether.Close())
+	}
+	p := &process{name: name, cmd: cmd, tether: tether, ended: make(chan struct{})}
 	go func() {
 		defer close(p.ended)
 		_ = cmd.Wait() // its log has the reason
@@ -220,7 +232,7 @@ func (s *site) ended() error {
 func (s *site) Close() error {
 	var errs []error
 	for _, p := range slices.Backward(s.daemons) {
-		_ = p.cmd.Process.Signal(syscall.SIGINT) // it may have ended
+		errs = append(errs, p.tether.Close())
 		select {
 		case <-p.ended:
 		case <-time.After(endBudget):

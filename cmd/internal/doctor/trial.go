@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"time"
 
 	"google.golang.org/grpc"
@@ -76,9 +75,6 @@ const (
 
 // try runs the trial. It leaves out the checks that depend on one that has failed.
 func (m machine) try(ctx context.Context) (checks []Check) {
-	// The daemons get a signal when the thread that has started them ends (PR_SET_PDEATHSIG in prctl(2)).
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
 	t := trial{site: &site{program: m.Program, agent: m.Agent}}
 	t.site.agent.QEMU = m.QEMU
 	defer func() {
