@@ -80,6 +80,9 @@ func (h *hook) run(ctx context.Context) (err error) {
 		return app.Usagef("SLURM_SCRIPT_CONTEXT is not set; only Slurm calls this command")
 	}
 	slurm.EnsurePath()
+	if where == slurm.TrialOnNode || where == slurm.TrialOnController {
+		return h.answerDoctor(ctx, where)
+	}
 	work := map[string]func(context.Context) error{
 		"prolog_slurmd": h.prolog, "epilog_slurmd": h.epilog, "prolog_slurmctld": h.controllerProlog, "epilog_slurmctld": h.controllerEpilog,
 	}[where]

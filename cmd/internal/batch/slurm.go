@@ -3,15 +3,12 @@ package batch
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/doctor"
 	"fermata/cmd/internal/slurm"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
@@ -108,50 +105,4 @@ func takeOptions(c *cobra.Command, env *app.Env, comment map[string]string) erro
 		}
 	}
 	return nil
-}
-
-func newSlurmDoctorCommand(o *verb.Operator) *cobra.Command {
-	h := hook{Operator: o}
-	c := &cobra.Command{
-		Use:   "doctor",
-		Short: "Check the configuration of Slurm, and suggest fixes",
-		Long: `Check whether jobs can run clusters, and say how to fix each problem. Run it as
-root on a compute node, and on the machine of slurmctld. If a check is marked
-fail!, jobs cannot run clusters, and the exit status is 7 (unavailable).`,
-		Example: `  fermata slurm doctor`,
-		Args:    cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			settings, err := slurm.ReadSettings(c.Context())
-			if err != nil {
-				return fault.Wrap(fault.Unavailable, err, "read the configuration of Slurm")
-			}
-			report := doctor.Report{Checks: append(settings.Checks(defaultHookTime), h.checkMachine(c.Context()))}
-			report.Host, _ = os.Hostname() // only informative
-			report.OK = len(report.Failed()) == 0
-			if err := o.Print(report); err != nil || report.OK {
-				return err
-			}
-			return fault.New(fault.Unavailable, "jobs cannot run clusters until these checks pass: %s", strings.Join(report.Failed(), ", "))
-		},
-	}
-	h.here.addFlag(c)
-	return o.Reads(c)
-}
-
-// checkMachine checks what the hook needs on this machine: an agent on a node, and else a coordinator.
-func (h *hook) checkMachine(ctx context.Context) doctor.Check {
-	c, ask := doctor.Check{Name: "agent", Required: true, Remedy: "start the agent of this node; see fermata doctor"}, h.askAgent
-	if _, err := os.Stat(h.here.config); err != nil {
-		c = doctor.Check{Name: "coordinator", Remedy: fmt.Sprintf(
-			"a compute node needs %s; the machine of slurmctld needs operator.yaml, and a certificate that SlurmUser can read", h.here.config)}
-		ask = h.askCoordinator
-	}
-	ctx, cancel := context.WithTimeout(ctx, defaultHookTime)
-	defer cancel()
-	if err := ask(ctx); err != nil {
-		c.Status, c.Found = doctor.Fail, text.OneLine(err)
-		return c
-	}
-	c.Status, c.Found, c.Remedy = doctor.OK, "answers", ""
-	return c
 }

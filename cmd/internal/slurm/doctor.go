@@ -1,12 +1,10 @@
 package slurm
 
 import (
-	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -52,54 +50,81 @@ func (s Settings) atLeast(year, month int) bool {
 	return y*100+m >= year*100+month
 }
 
-// hookCall matches a script that calls the hook.
-var hookCall = regexp.MustCompile(`fermata\S* +slurm +hook`)
-
-// hooked returns an error unless a setting names a script that calls the hook.
-func (s Settings) hooked(name string) error {
-	if s[name] == "" {
-		return fmt.Errorf("%s is not set", name)
-	}
-	problem := fmt.Errorf("%s does not call fermata slurm hook", s[name])
-	for pattern := range strings.FieldsSeq(s[name]) {
-		paths, _ := filepath.Glob(pattern) // a malformed pattern names no script
-		if len(paths) == 0 {
-			problem = fmt.Errorf("%s does not exist on this machine", pattern)
-		}
-		for _, path := range paths {
-			script, mode := readScript(path)
-			switch calls := hookCall.Match(script); {
-			case calls && mode&0o111 != 0:
-				return nil
-			case calls:
-				problem = fmt.Errorf("%s is not executable", path)
-			}
-		}
-	}
-	return problem
+// Machine describes the machine on which the doctor runs.
+type Machine struct {
+	Host     string
+	HasAgent bool          // it has the configuration of an agent
+	HookTime time.Duration // the time limit of a hook that does not state its own
 }
 
-// readScript returns the beginning of a file without its comments, or nothing if it cannot be read.
-func readScript(path string) (code []byte, mode os.FileMode) {
-	f, err := os.Open(path)
+// controls reports whether slurmctld may run on a host.
+func (s Settings) controls(host string) bool {
+	short := func(name string) string { return name[:strings.IndexAny(name+".", ".(")] } // NAME or NAME(ADDRESS)
+	for controller := range strings.FieldsSeq(s["SlurmctldHost"]) {
+		if name := short(controller); name == short(host) || name == "localhost" {
+			return true
+		}
+	}
+	return false
+}
+
+// hookSetting is a setting that names a hook.
+type hookSetting struct {
+	name      string
+	otherwise doctor.Status // if the hook does not work
+	without   string        // what happens then
+}
+
+// checkHook tries the hook that a setting names, and returns its time limit.
+func (s Settings) checkHook(ctx context.Context, m Machine, h hookSetting) (doctor.Check, time.Duration) {
+	c := doctor.Check{Name: h.name, Status: h.otherwise, Required: h.otherwise == doctor.Fail}
+	script, err := s.findHook(h.name)
 	if err != nil {
-		return nil, 0
+		c.Found, c.Remedy = err.Error(), fmt.Sprintf("%s; set %s=/etc/slurm/fermata-hook in slurm.conf", h.without, h.name)
+		return c, m.HookTime
 	}
-	defer f.Close()
-	text, _ := io.ReadAll(io.LimitReader(f, 1<<20))
-	for line := range bytes.Lines(text) {
-		if !bytes.HasPrefix(bytes.TrimSpace(line), []byte("#")) {
-			code = append(code, line...)
+	user, where, matters := s["SlurmdUser"], TrialOnNode, m.HasAgent
+	remedy := `run "fermata agent --check"`
+	if strings.HasSuffix(h.name, "Slurmctld") {
+		user, where, matters = s["SlurmUser"], TrialOnController, true
+		remedy = "a coordinator must run, and SlurmUser must be able to read /etc/fermata/operator.key: " +
+			"add it to the group fermata, then restart slurmctld"
+		if !s.controls(m.Host) {
+			c.Status, c.Found = doctor.OK, s[h.name]+"; run the doctor on the machine of slurmctld to try it"
+			return c, m.HookTime
 		}
 	}
-	if info, err := f.Stat(); err == nil {
-		mode = info.Mode()
+	answer, err := script.try(ctx, user, where)
+	switch {
+	case errors.Is(err, errNotTried):
+		c.Status, c.Found = doctor.Warn, err.Error()
+		c.Remedy = "run the doctor as root, and let your own script call /etc/slurm/fermata-hook"
+		return c, m.HookTime
+	case err != nil:
+		c.Found, c.Remedy = err.Error(), h.without+"; install Fermata on this machine, or correct the script"
+		return c, m.HookTime
+	case answer.Problem != "" && matters:
+		c.Found, c.Remedy = fmt.Sprintf("as %s: %s", cmp.Or(user, "root"), answer.Problem), h.without+"; "+remedy
+	default:
+		c.Status, c.Found = doctor.OK, fmt.Sprintf("%s answers as %s", script.path, cmp.Or(user, "root"))
 	}
-	return code, mode
+	return c, time.Duration(answer.TimeoutMs) * time.Millisecond
 }
 
-// Checks says what is missing or wrong in the settings. hookTime is the time limit of the hook.
-func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
+// scriptLimit returns the shortest time after which Slurm kills a prolog or an epilog, or 0, and its setting.
+// Slurm 26.05 prints PrologTimeout and EpilogTimeout instead of PrologEpilogTimeout if they differ.
+func (s Settings) scriptLimit() (limit time.Duration, found string) {
+	found = "none"
+	for _, name := range []string{"PrologEpilogTimeout", "PrologTimeout", "EpilogTimeout"} {
+		if l := s.seconds(name); l > 0 && (limit == 0 || l < limit) {
+			limit, found = l, name+"="+s[name]
+		}
+	}
+	return limit, strings.TrimPrefix(found, "PrologEpilogTimeout=")
+}
+
+// Checks says what is missing or wrong in the settings, and tries the hooks.
+func (s Settings) Checks(ctx context.Context, m Machine) []doctor.Check {
 	var all []doctor.Check
 	check := func(name string, good bool, otherwise doctor.Status, found, remedy string) {
 		c := doctor.Check{Name: name, Status: otherwise, Required: otherwise == doctor.Fail, Found: found, Remedy: remedy}
@@ -108,20 +133,23 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 		}
 		all = append(all, c)
 	}
-	hook := func(setting string, otherwise doctor.Status, without string) {
-		err, found := s.hooked(setting), s[setting]
-		if err != nil {
-			found = err.Error()
-		}
-		check(setting, err == nil, otherwise, found, fmt.Sprintf("%s; set %s=/etc/slurm/fermata-hook in slurm.conf", without, setting))
-	}
 	check("version", s.atLeast(21, 8), doctor.Fail, s["SLURM_VERSION"], "srun needs --overlap and --whole; upgrade to Slurm 21.08 or later")
-	hook("Prolog", doctor.Fail, "jobs get no certificate")
-	hook("Epilog", doctor.Fail, "guests and certificates outlive their jobs")
-	hook("EpilogSlurmctld", doctor.Warn, "the guests of a job that has lost a node may run on until the job's next attempt")
+	hooks := []hookSetting{
+		{"Prolog", doctor.Fail, "jobs get no certificate"},
+		{"Epilog", doctor.Fail, "guests and certificates outlive their jobs"},
+		{"EpilogSlurmctld", doctor.Warn, "the guests of a job that has lost a node may run on until the job's next attempt"},
+	}
+	if _, err := s.findHook("PrologSlurmctld"); err == nil {
+		hooks = append(hooks, hookSetting{"PrologSlurmctld", doctor.Warn, "with --strict, jobs that use Fermata never start"})
+	}
+	var hookTime time.Duration
+	for _, h := range hooks {
+		c, limit := s.checkHook(ctx, m, h)
+		all, hookTime = append(all, c), max(hookTime, limit)
+	}
 
-	limit := s.seconds("PrologEpilogTimeout")
-	check("PrologEpilogTimeout", limit == 0 || limit > hookTime, doctor.Fail, s["PrologEpilogTimeout"],
+	limit, found := s.scriptLimit()
+	check("PrologEpilogTimeout", limit == 0 || limit > hookTime, doctor.Fail, found,
 		fmt.Sprintf("Slurm may kill the hook and drain the node; allow more than %s, or give the hook a shorter --timeout", hookTime))
 	check("ProctrackType", s["ProctrackType"] == "proctrack/cgroup", doctor.Warn, s["ProctrackType"],
 		"Slurm can neither suspend guests nor kill them; set ProctrackType=proctrack/cgroup")
@@ -141,10 +169,9 @@ func (s Settings) Checks(hookTime time.Duration) []doctor.Check {
 		check("cred_expire", seconds >= 60, doctor.Warn, lifetime,
 			"any job fails to launch if its prolog or a clock is that late; remove cred_expire from AuthInfo")
 	}
-	if s.atLeast(25, 11) { // the default of requeue_delay is cred_expire
-		short := strings.Contains(s["SchedulerParameters"], "requeue_delay")
-		found := map[bool]string{true: "shortened", false: "as long as cred_expire"}[short]
-		check("wait after a requeue", short, doctor.Warn, found, "add requeue_delay=2 to SchedulerParameters")
-	}
+	hasDelay := s.atLeast(25, 11) // the default of requeue_delay is cred_expire
+	short := hasDelay && strings.Contains(s["SchedulerParameters"], "requeue_delay")
+	found = map[bool]string{true: "shortened", false: "as long as cred_expire"}[short]
+	check("wait after a requeue", short || !hasDelay, doctor.Warn, found, "add requeue_delay=2 to SchedulerParameters")
 	return all
 }
