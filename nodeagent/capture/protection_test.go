@@ -255,7 +255,8 @@ func procNumber(t *testing.T, file, label string) (n int) {
 	return n
 }
 
-// TestTracker_TakesWhatKSMHasMerged needs a kernel that drops the protection, such as 6.12, to be of use.
+// TestTracker_TakesWhatKSMHasMerged proves most on a kernel whose replace_page drops the protection. The latest
+// stable kernels keep it.
 func TestTracker_TakesWhatKSMHasMerged(t *testing.T) {
 	mustrun.Need(t, mustrun.KSM)
 	m := trackOwn(t, true)
@@ -277,6 +278,7 @@ func TestTracker_SurvivesSwap(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := trackOwn(t, anonymous)
 			pageOut := func() {
+				check(t, unix.Madvise(m.mem, unix.MADV_POPULATE_READ)) // only mapped pages can be paged out
 				waittest.Until(t, longPatience, "memory to go to swap", func() bool {
 					check(t, unix.Madvise(m.mem, unix.MADV_PAGEOUT))
 					return procNumber(t, "smaps_rollup", "Swap:")<<10 >= ownBytes/2
