@@ -1,0 +1,101 @@
+package house
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// mostWords is the size of all documents together, as wc -w counts it. They can be read in half a day.
+const mostWords = 40000
+
+// markdown returns the text of each Markdown file by its name.
+func markdown(t *testing.T) map[string]string {
+	t.Helper()
+	texts := map[string]string{}
+	for _, name := range files(t) {
+		if filepath.Ext(name) != ".md" {
+			continue
+		}
+		text, err := os.ReadFile(filepath.Join(root(t), name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		texts[name] = string(text)
+	}
+	return texts
+}
+
+func TestDocuments_AreShort(t *testing.T) {
+	words := 0
+	for _, text := range markdown(t) {
+		words += len(strings.Fields(text))
+	}
+	if words > mostWords {
+		t.Errorf("the documents have %d words, want at most %d\n\twhy: a manual must be short enough to be read"+
+			"\n\tinstead: say each thing once, and move what concerns one package beside its code", words, mostWords)
+	}
+}
+
+func TestReadme_LinksEveryPage(t *testing.T) {
+	texts := markdown(t)
+	for name := range texts {
+		if strings.HasPrefix(name, "docs/") && !strings.Contains(texts["README.md"], "]("+name+")") {
+			t.Errorf("README.md has no link to %s\n\tinstead: add a row to its table of pages", name)
+		}
+	}
+}
+
+func TestDocuments_KeepNoDiary(t *testing.T) {
+	for name, text := range markdown(t) {
+		if name == "docs/upgrade.md" {
+			continue
+		}
+		if before, versions, found := strings.Cut(text, ". Versions\n"); found && filepath.Base(name) == "FORMAT.md" {
+			_, after, _ := strings.Cut(versions, "\n## ")
+			text = before + "\n" + after
+		}
+		for _, words := range diary(text) {
+			t.Errorf("%s says %q\n\twhy: documents describe the present, and git has the past"+
+				"\n\tinstead: state what holds today; steps for an upgrade belong in docs/upgrade.md", name, words)
+		}
+	}
+}
+
+var (
+	// The hash of a commit, short or whole. One with only digits or only letters passes for a number or a word.
+	commitHash = regexp.MustCompile(`\b(?:[0-9a-f]{7,12}|[0-9a-f]{40})\b`)
+	// "Older versions of QEMU" is about another program.
+	past = regexp.MustCompile(`(?i)\b(?:earlier|previous|former|older)\s+(?:version|commit)s?\b(\s+of\s+\w+)?`)
+)
+
+// diary returns the words of text that refer to the history of this project.
+func diary(text string) (found []string) {
+	for _, word := range commitHash.FindAllString(text, -1) {
+		if strings.ContainsAny(word, "abcdef") && strings.ContainsAny(word, "0123456789") {
+			found = append(found, word)
+		}
+	}
+	for _, m := range past.FindAllStringSubmatch(text, -1) {
+		if m[1] == "" || strings.HasSuffix(m[1], "Fermata") {
+			found = append(found, m[0])
+		}
+	}
+	return found
+}
+
+func TestDiary(t *testing.T) {
+	for text, want := range map[string]string{
+		"Commit 0a1b2c3 was faster.":                      "0a1b2c3",
+		"Earlier\nversions refuse it.":                    "Earlier\nversions",
+		"in previous versions of Fermata":                 "previous versions of Fermata",
+		"older versions of QEMU, an earlier checkpoint":   "",
+		"defaced, 1048576 bytes at 0x7f3a5c000000, i6300": "",
+	} {
+		if got := strings.Join(diary(text), ","); got != want {
+			t.Errorf("%q: found %q, want %q", text, got, want)
+		}
+	}
+}
