@@ -34,18 +34,40 @@ func (g Guard) Unary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, hand
 	if err != nil {
 		return nil, err
 	}
-	return handler(ctx, req)
+	reply, err := handler(ctx, req)
+	if c, isJob := concealerOf(ctx); isJob {
+		return c.reply(reply), c.err(err)
+	}
+	return reply, err
+}
+
+// concealerOf returns the concealer for a call, and reports whether a job has made it.
+func concealerOf(ctx context.Context) (concealer, bool) {
+	p, err := identity.PeerFromContext(ctx)
+	if err != nil || p.Role != identity.RoleJob {
+		return concealer{}, false
+	}
+	uid, _, _ := p.Job() // admit refuses a caller without one
+	return concealer{uid: uid}, true
 }
 
 // Stream is the guard's interceptor for streams. All of them begin with one request.
 func (g Guard) Stream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	return handler(srv, &guardedStream{ServerStream: stream, guard: g, ctx: stream.Context()})
+	c, isJob := concealerOf(stream.Context())
+	if !isJob {
+		return handler(srv, stream)
+	}
+	s := &guardedStream{ServerStream: stream, guard: g, ctx: stream.Context(), conceal: c}
+	err := handler(srv, s)
+	return s.conceal.err(err)
 }
 
 type guardedStream struct {
 	grpc.ServerStream
 	guard Guard
 	ctx   context.Context
+
+	conceal concealer // immutable once the request has arrived
 }
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
@@ -54,7 +76,14 @@ func (s *guardedStream) RecvMsg(req any) (err error) {
 	if err = s.ServerStream.RecvMsg(req); err == nil {
 		s.ctx, err = s.guard.admit(s.ctx, req)
 	}
+	if begin, begins := req.(*api.BeginAttemptRequest); begins {
+		s.conceal.known = begin.GetSpecYaml()
+	}
 	return err
+}
+
+func (s *guardedStream) SendMsg(reply any) error {
+	return s.ServerStream.SendMsg(s.conceal.reply(reply))
 }
 
 // admit refuses a request that its caller may not make. Operations in the returned context check that again when
