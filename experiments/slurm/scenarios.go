@@ -239,7 +239,9 @@ func tooLarge(t *trial) {
 func doctor(t *trial) {
 	for _, machine := range []string{site.Head, "n1"} {
 		report := t.run(machine, site.Root, "fermata", "slurm", "doctor")
-		t.require(!strings.Contains(report, "fail") && (!t.HasCgroups() || !strings.Contains(report, "warn")), "on %s: %s", machine, report)
+		checks, _, _ := strings.Cut(report, "\n\n")
+		expected := strings.Count(checks, "cred_expire") // this site sets it to save time
+		t.require(!strings.Contains(checks, "fail") && (!t.HasCgroups() || strings.Count(checks, "warn") == expected), "on %s: %s", machine, report)
 	}
 }
 
