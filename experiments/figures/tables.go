@@ -94,6 +94,12 @@ var tables = map[string]table{
 		{"memory, MiB", median("peak_mib")},
 		{"re-registration, s", median("registered_s")},
 	}},
+	"scalejobs": {result: "scalejobs", command: "scale -jobs 30,300", by: []string{"jobs"}, columns: []column{
+		{"jobs", label("jobs")},
+		{"leader's processor time per job, ms", median("cpu_ms_per_job")},
+		{"most checkpoints kept", median("most_kept")},
+		{"deleted after, s", spread("deleted_s")},
+	}},
 	"slurm": {result: "slurm", command: "slurm", where: "scenario=walltime|preemption|node dies",
 		by: []string{"scenario"}, columns: []column{
 			{"scenario", label("scenario")},
