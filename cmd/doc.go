@@ -18,6 +18,7 @@
 //	lab         a complete installation on one machine
 //	saveddisk   a disk of a checkpoint, as its guest saw it
 //	config      the daemons' configuration files
+//	setting     how the values in such files are decoded
 //
 // What all commands share:
 //

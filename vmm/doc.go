@@ -19,5 +19,6 @@
 //	process                watches and kills a process
 //	descriptor             uses and copies open descriptors
 //	qcow2, diskfile        read and write disk images without QEMU
+//	filetype               recognises files that were given as an image or a kernel by mistake
 //	undo                   rolls half-finished operations back
 package vmm
