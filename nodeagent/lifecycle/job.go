@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"fermata/nodeagent/admission"
 	"fermata/nodeagent/cgroup"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
@@ -30,7 +31,10 @@ func (k *Keeper) asUser(ctx context.Context, req *api.CreateGuestsRequest) (cont
 	}
 	var user *api.User
 	if job != nil {
-		admitted, _, err := k.Jobs.Anchored(job)
+		admitted, anchor, err := k.Jobs.Anchored(job)
+		if err == nil {
+			err = admission.CheckMemory(job, anchor, req.Guests)
+		}
 		if err != nil {
 			return nil, err
 		}
