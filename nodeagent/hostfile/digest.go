@@ -11,6 +11,7 @@ import (
 
 	"fermata/imageio/basefile"
 	"fermata/nodeagent/journal"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
@@ -40,6 +41,7 @@ type digests struct {
 type place struct {
 	journal.Digest
 	path string
+	user *api.User // of the job that has last named it; nil: none has
 }
 
 // placeOf returns where the content of f was seen last.
@@ -47,6 +49,16 @@ func (d *digests) placeOf(f basefile.File) (place, bool) {
 	found, _ := d.places.Load(hex.EncodeToString(f.SHA256[:]))
 	p, ok := found.(place)
 	return p, ok
+}
+
+// notePlace records where a content was seen, by the user of ctx.
+func (d *digests) notePlace(ctx context.Context, p place) {
+	found, _ := d.places.Load(p.SHA256)
+	was, _ := found.(place)
+	if p.user, _ = ctx.Value(userKey{}).(*api.User); p.user == nil && was.path == p.path {
+		p.user = was.user
+	}
+	d.places.Store(p.SHA256, p)
 }
 
 func newDigests(files *Files, j *journal.Journal, pace func(func() error) error) *digests {
@@ -59,7 +71,7 @@ func newDigests(files *Files, j *journal.Journal, pace func(func() error) error)
 func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, failure error) {
 	defer func() {
 		if failure == nil {
-			d.places.Store(result.SHA256, place{result, f.Name()})
+			d.notePlace(ctx, place{Digest: result, path: f.Name()})
 		}
 	}()
 	is, known, err := d.remembered(ctx, f)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -76,7 +77,8 @@ func fileOf(f *api.BaseFile) basefile.File {
 }
 
 // Open implements basefile.Finder. It opens only a file whose digest this agent has seen. It acts as the
-// agent, because the repository reads only pages that a guest has had.
+// agent, because the repository reads only pages that a guest has had. Where root may not read the file, as on
+// NFS with root_squash, it acts as the user whose job has named it.
 func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, error) {
 	ctx = context.WithValue(As(ctx, nil), exemptKey{}, len(m.files.exempt) > 0) // the rules have admitted it before
 	was, ok := m.digests.placeOf(f)
@@ -84,6 +86,9 @@ func (m *Images) Open(ctx context.Context, f basefile.File) (*basefile.Reader, e
 		return nil, errors.New("this node has not looked for it yet")
 	}
 	file, err := m.files.open(ctx, was.path)
+	if errors.Is(err, fs.ErrPermission) && was.user != nil {
+		file, err = m.files.open(As(ctx, was.user), was.path)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -114,6 +119,9 @@ func (m *Images) Find(ctx context.Context, f basefile.File) error {
 		return nil
 	}
 	_, err := m.find(As(ctx, nil), f, f.Path)
+	if user, _ := ctx.Value(userKey{}).(*api.User); err != nil && user != nil {
+		_, err = m.find(ctx, f, f.Path)
+	}
 	return err
 }
 
