@@ -38,9 +38,10 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	for _, g := range r.cluster.Leftovers() {
 		return next, fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
 	}
-	if err := repo.Refresh(ctx); err != nil {
+	if err := repo.RefreshFor(ctx, r.cluster.Name); err != nil {
 		return next, fmt.Errorf("look for new packs: %w", err)
 	}
+	w.dropIncompleteBaselines()
 	if use := repo.IndexUse(); use.Declined > 0 {
 		r.node.Host.Log.Warn("the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",
 			"packs", use.Declined, "index-bytes", use.Bytes, "limit-bytes", use.Limit)

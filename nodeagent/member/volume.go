@@ -56,6 +56,8 @@ type stored struct {
 type baseline struct {
 	images map[objectKey]*repository.Image
 	failed bool // images were dropped because a round could not store its own
+
+	incomplete bool // images were dropped because the repository has lost a part of them
 }
 
 // keep makes v the baseline of the next checkpoint, because the checkpoint of v was committed.
