@@ -44,6 +44,7 @@ type Jobs struct {
 	Status     *status.Reader
 	History    *history.History
 	Clock      clockwork.Clock
+	Begun      time.Time            // by Clock, when the term began; zero: steps of the clock are not noticed
 	Expiry     time.Duration        // after which a cluster that no job has is deleted
 	Wake       func(cluster string) // makes the keeper call Tend
 	Limits     Limits

@@ -25,7 +25,7 @@ const (
 // left its nodes, stops its guests, and deletes the cluster when its work is done or no job has wanted it for long.
 func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err error) {
 	c, err := j.Store.Cluster(ctx, cluster)
-	now, expiry := j.Clock.Now(), c.Job.Ended.Add(j.Expiry)
+	now, expiry := j.Clock.Now(), j.expiry(c.Job)
 	broken := c.State == api.ClusterState_CLUSTER_STATE_BROKEN // a lost node may still have guests
 	switch {
 	case err != nil:
