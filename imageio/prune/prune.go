@@ -235,7 +235,7 @@ func (p *Plan) planCompaction(ctx context.Context, live []pack.ID, without map[m
 // Execute deletes checkpoints, sweeps, and compacts packs as planned. It may be killed at
 // any step, and it may run on any node beside writers, commits, restarts and other prunes.
 //
-// A round that relies on a pack at the moment when Execute takes it away fails with
+// A round that relies on a pack which Execute removes or replaces fails with
 // ErrPackMissing, as beside a sweep; the next round succeeds. A restart that holds a deleted
 // checkpoint can finish reading it, and a later sweep frees its packs.
 //

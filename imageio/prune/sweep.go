@@ -96,6 +96,10 @@ func (s *sweep) run(ctx context.Context) error {
 	if err := s.condemn(ctx, files); err != nil {
 		return errors.Join(err, s.giveBack())
 	}
+	var await func(context.Context) error
+	if s.rounds != nil && len(s.condemned) > 0 {
+		await = s.rounds() // before the second look, so that a look follows the end of each of these rounds
+	}
 	// The second look makes condemning safe: it shows every round that relied on a pack
 	// before that was condemned, and later rounds find the pack missing.
 	second, err := s.r.Look(ctx, s.view, nil)
@@ -103,7 +107,7 @@ func (s *sweep) run(ctx context.Context) error {
 		return errors.Join(err, s.giveBack())
 	}
 	s.view = second
-	if err := s.outwait(ctx); err != nil {
+	if err := s.outwait(ctx, await); err != nil {
 		return errors.Join(err, s.giveBack())
 	}
 	if err := s.execute(); err != nil {
@@ -158,13 +162,9 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 	return s.withdrawal.Sync()
 }
 
-// outwait waits for the rounds in flight, and then looks again. It first gives back the packs that are needed
+// outwait calls await, unless it is nil, and then looks again. It first gives back the packs that are needed
 // already, because rounds that begin meanwhile do not see condemned packs.
-func (s *sweep) outwait(ctx context.Context) error {
-	if s.rounds == nil || len(s.condemned) == 0 {
-		return nil
-	}
-	await := s.rounds()
+func (s *sweep) outwait(ctx context.Context, await func(context.Context) error) error {
 	if await == nil {
 		return nil
 	}

@@ -14,8 +14,8 @@
 //
 // Invariants, which FORMAT.md proves:
 //
-//	R1  An epoch of a cluster has at most one outcome, which can only change from a
-//	    manifest to a tombstone.
+//	R1  An epoch of a cluster has at most one outcome, and its round stays committed
+//	    or aborted for ever.
 //	R2  A manifest that can be read names only packs that were complete and durable when
 //	    it was committed.
 //	R3  A sweep removes no pack that a manifest or a round in flight needs, and a
@@ -433,3 +433,9 @@ func decodeRecord(data []byte) (rec record, err error) {
 
 // ID returns the identifier of the repository, which is random and never changes.
 func (r *Repository) ID() string { return r.id }
+
+// Created returns when the file was written that makes the directory a repository.
+func (r *Repository) Created() (time.Time, error) {
+	info, err := r.files.FS.Stat(r.recordPath())
+	return info.Modified, err
+}
