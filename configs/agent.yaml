@@ -4,7 +4,7 @@ name: node1 # the name in the certificate
 
 state_dir: /var/lib/fermata    # journal, sockets, consoles; local and persistent
 memory_dir: /dev/shm/fermata   # guest memory; must be on a tmpfs or hugetlbfs
-repository: /scratch/fermata   # on the shared filesystem, at the same path on all nodes
+repository: /shared/fermata    # on the shared filesystem, at the same path on all nodes
 # repository_key_file: /etc/fermata/repository.key # if the repository is encrypted
 # repository_key_command: vault kv get -field=key secret/fermata # or a command that prints the key
 

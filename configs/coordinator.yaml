@@ -6,7 +6,7 @@ listen: # for operators and agents; the unix socket is for operators on this mac
   - unix:/run/fermata/coordinator.sock
 advertise: 192.0.2.1:7410 # address that the other coordinators give to callers while this one leads
 
-repository: /scratch/fermata # on the shared filesystem, at the same path on all nodes; create it with fermata repo create
+repository: /shared/fermata # on the shared filesystem, at the same path on all nodes; create it with fermata repo create
 # repository_key_file: /etc/fermata/repository.key # if the repository is encrypted
 # repository_key_command: vault kv get -field=key secret/fermata # or a command that prints the key
 
@@ -25,8 +25,8 @@ etcd: # with a single coordinator, you can use "embedded: /var/lib/fermata/etcd"
   # username: fermata # if etcd requires a user, whose role needs read and write permission below prefix (default /fermata)
   # password_file: /etc/fermata/etcd.password # readable only by its owner; do not put the password into an endpoint's address
   leader_ttl: 10s # how long to wait before replacing a dead leader
-  compact_after: 10m # the leader removes revisions from etcd's history that are older than this. With 0s, let etcd do
-  #                  # it (--auto-compaction-mode=periodic --auto-compaction-retention=1h); the log warns if it does not
+  # compact_after: 10m # the leader compacts the history of all of etcd to this age; by default only if etcd has no other
+  #                    # keys. Its user needs the role root. Otherwise give etcd --auto-compaction-retention=1h
 
 # writers: 32 # how many nodes may write checkpoints at the same time, for all clusters together; default: all nodes.
 #             # While a node waits for its turn, it keeps pages that its guests overwrite in memory (capture_mib in agent.yaml)
@@ -47,6 +47,8 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 #   overlay_mib: 2TiB # the sum of the quotas of all writable disks; each of them then needs a quota or a size
 
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
+
+# purge_age: 30d # if your site purges old files on the repository's filesystem: warn before needed files are that old
 
 # on_event: # commands that get an event as JSON on standard input; docs/monitoring.md lists the kinds
 #   - events: [recovery-done, recovery-needed, crash-loop, recovery-abandoned, damage, checkpoint-failed]

@@ -56,6 +56,9 @@ type Config struct {
 
 	// Verify says how the leader verifies the repository. Default: never.
 	Verify keeper.Verification
+	// PurgeAge is the age at which the site deletes files on the repository's file system. The leader warns
+	// before needed files reach it. Default 0: the site deletes none.
+	PurgeAge time.Duration
 	// OnEvent lists commands that the leader runs for entries of the history.
 	OnEvent []history.Hook
 	// FenceCommand cuts off the node whose name it gets as its last argument. It must succeed for each lost
@@ -163,6 +166,9 @@ func (c *Config) Validate() error {
 	}
 	if c.NodeLeaseTTL != 0 && c.NodeLeaseTTL < minLeaseTTL {
 		errs = append(errs, fmt.Errorf("node_lease_ttl: %s, want at least %s", c.NodeLeaseTTL, minLeaseTTL))
+	}
+	if c.PurgeAge < 0 {
+		errs = append(errs, fmt.Errorf("purge_age: negative (%s)", c.PurgeAge))
 	}
 	if c.JobExpiry < 0 {
 		errs = append(errs, fmt.Errorf("job_expiry: negative (%s)", c.JobExpiry))

@@ -44,6 +44,7 @@ const (
 	GuestPoweredOff   = "guest-powered-off"
 	Fenced            = "fenced"
 	Damage            = "damage"
+	PurgeNear         = "purge-near" // the site may soon purge files that checkpoints need
 	CheckpointMissed  = "checkpoint-missed"
 	RecoveryNeeded    = "recovery-needed" // an operator has to decide
 	CrashLoop         = "crash-loop"
@@ -54,7 +55,7 @@ const (
 func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
-		CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
+		PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
 	}
 	for _, k := range operationKinds {
 		kinds = append(kinds, k+Done, k+Failed)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"fermata/imageio/damage"
 	"fermata/imageio/pack"
@@ -136,6 +137,12 @@ func (s *Store) takeBack(id pack.ID) error {
 func (s *Store) SizeOf(f File) (int64, error) {
 	info, err := s.files.FS.Stat(s.pathOf(f))
 	return info.Size, err
+}
+
+// Written returns when a file of the store was last written.
+func (s *Store) Written(f File) (time.Time, error) {
+	info, err := s.files.FS.Stat(s.pathOf(f))
+	return info.Modified, err
 }
 
 // SettleMove completes a move. If the new pack exists, it frees the bytes of the old one

@@ -174,7 +174,7 @@ func (OS) Stat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	return Info{Size: fi.Size(), IsDir: fi.IsDir()}, nil
+	return Info{Size: fi.Size(), IsDir: fi.IsDir(), Modified: fi.ModTime()}, nil
 }
 
 // sameDir returns an error unless both names are in one directory. So a single

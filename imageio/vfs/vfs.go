@@ -17,6 +17,7 @@ package vfs
 import (
 	"fmt"
 	"io"
+	"time"
 
 	"fermata/imageio/damage"
 )
@@ -71,8 +72,9 @@ type Preallocator interface {
 
 // Info describes a file or directory.
 type Info struct {
-	Size  int64
-	IsDir bool
+	Size     int64
+	IsDir    bool
+	Modified time.Time // zero if the file system keeps no times
 }
 
 // ReadFile returns the contents of a file. A file of more than limit bytes is

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"time"
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/setting"
@@ -37,6 +39,16 @@ func RepositoryHere() (Repository, error) {
 	var a Agent
 	err := readIfThere(AgentPath, &a)
 	return a.Repository, err
+}
+
+// PurgeAgeHere returns the purge age of this machine's coordinator, if that uses the repository in dir, and
+// otherwise 0.
+func PurgeAgeHere(dir string) time.Duration {
+	var c Coordinator
+	if Read(coordinatorPath, &c) != nil || filepath.Clean(c.Repository.Dir) != filepath.Clean(dir) {
+		return 0
+	}
+	return c.PurgeAge
 }
 
 func readIfThere(path string, into any) error {

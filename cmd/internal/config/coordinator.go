@@ -36,6 +36,8 @@ type Coordinator struct {
 		Every time.Duration `yaml:"every"`
 		Part  string        `yaml:"part"` // 1/N
 	} `yaml:"verify"`
+	PurgeAge time.Duration `yaml:"purge_age"`
+
 	OnEvent []struct {
 		Events  []string `yaml:"events"`
 		Command `yaml:",inline"`

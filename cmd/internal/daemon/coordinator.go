@@ -54,6 +54,7 @@ func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Co
 	cfg := coordinator.Config{
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
 		Repository: repository.Config{Dir: f.Repository.Dir},
+		PurgeAge:   f.PurgeAge,
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 	}
 	limits := f.JobLimits

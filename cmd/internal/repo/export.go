@@ -98,7 +98,7 @@ damaged or has been deleted is stored again in full.
 
 An encrypted file is decrypted with the repository's key, or with the key that
 you give with --from-key-file or --from-key-command.`,
-		Example: "  fermata checkpoints import -f demo-7.fermata --repository /scratch/fermata",
+		Example: "  fermata checkpoints import -f demo-7.fermata --repository /shared/fermata",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			key, err := fromKey.Load(c.Context())

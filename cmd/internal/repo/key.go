@@ -45,7 +45,7 @@ func newRepoKeyCreateCommand(o *operator) *cobra.Command {
 		Long: `Create a key and write it to a file that only its owner can read. An existing
 file is never replaced. Keep a copy elsewhere: without a key, an encrypted
 repository is lost.`,
-		Example: "  fermata repo key create /etc/fermata/repository.key\n  fermata repo create /scratch/fermata --key-file /etc/fermata/repository.key",
+		Example: "  fermata repo key create /etc/fermata/repository.key\n  fermata repo create /shared/fermata --key-file /etc/fermata/repository.key",
 		Args:    verb.Names("FILE"),
 		RunE: func(_ *cobra.Command, args []string) error {
 			key, err := seal.NewKey(nil)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -51,7 +52,7 @@ clusters of the same name would be mixed up.
 
 Stop the coordinators of the old owner first. The installation of the next
 coordinator that starts becomes the new owner.`,
-		Example: "  fermata repo release --repository /scratch/fermata",
+		Example: "  fermata repo release --repository /shared/fermata",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			return o.onRepository(c.Context(), &f, "release repository", "the repository may have been released already", func(ctx context.Context, r *repository.Repository, _ *meter) error {
@@ -74,6 +75,7 @@ coordinator that starts becomes the new owner.`,
 
 func newRepoStatsCommand(o *operator) *cobra.Command {
 	var f repositoryFlags
+	var purgeAge time.Duration
 	c := &cobra.Command{
 		Use:   "stats",
 		Short: "Show how much data each checkpoint contains",
@@ -89,7 +91,7 @@ The columns of the table are:
   STORED    bytes that the checkpoint added to the repository
 
 The command reads only metadata, not page data.`,
-		Example: "  fermata repo stats --repository /scratch/fermata\n  fermata repo stats -o json | jq '.checkpoints[] | {id, new_bytes}'",
+		Example: "  fermata repo stats --repository /shared/fermata\n  fermata repo stats -o json | jq '.checkpoints[] | {id, new_bytes}'",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			return o.onRepository(c.Context(), &f, "read statistics of the repository", "the command ends", func(ctx context.Context, r *repository.Repository, m *meter) error {
@@ -97,10 +99,13 @@ The command reads only metadata, not page data.`,
 				if err != nil {
 					return err
 				}
-				return o.Print(view.OfRepoStats(s))
+				doc := view.OfRepoStats(s)
+				doc.PurgeWarning = o.warnOfPurge(ctx, r, purgeAge)
+				return o.Print(doc)
 			})
 		},
 	}
+	addPurgeAge(c, &purgeAge)
 	f.add(c)
 	return o.Follows(c)
 }
@@ -109,6 +114,7 @@ func newRepoCheckCommand(o *operator) *cobra.Command {
 	var f repositoryFlags
 	var opt scrub.CheckOptions
 	var subset string
+	var purgeAge time.Duration
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Verify all checkpoints and base images",
@@ -121,7 +127,10 @@ With --read-data, it also reads and verifies every byte of every pack. With
 cover everything.
 
 If data is damaged, the report lists the affected checkpoints and guests, and
-the exit status is 10 (corrupt). Later checkpoints do not reuse damaged data.`,
+the exit status is 10 (corrupt). Later checkpoints do not reuse damaged data.
+
+--purge-age is the age at which your site deletes files. It defaults to
+purge_age of this machine's coordinator.`,
 		Example: "  fermata repo check\n  fermata repo check --read-data-subset 3/30",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -138,10 +147,13 @@ the exit status is 10 (corrupt). Later checkpoints do not reuse damaged data.`,
 				if err != nil {
 					return err
 				}
-				return o.printCheck(view.OfRepoCheck(report), nil)
+				doc := view.OfRepoCheck(report)
+				doc.PurgeWarning = o.warnOfPurge(ctx, r, purgeAge)
+				return o.printCheck(doc, nil)
 			})
 		},
 	}
+	addPurgeAge(c, &purgeAge)
 	f.add(c)
 	f.addBases(c)
 	c.Flags().BoolVar(&opt.ReadData, "read-data", false, "read and verify every byte of every pack")

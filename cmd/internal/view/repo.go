@@ -25,6 +25,7 @@ type RepoStats struct {
 	UniqueBytes  uint64                `json:"unique_bytes"`
 	Checkpoints  []RepoCheckpointStats `json:"checkpoints"`
 	Images       []RepoImageStats      `json:"images"`
+	PurgeWarning string                `json:"purge_warning,omitempty"` // as in RepoCheck
 	Parts
 }
 
@@ -152,6 +153,8 @@ type RepoCheck struct {
 	Unrecorded  string       `json:"unrecorded,omitempty"`   // why the damage could not be recorded in the repository
 	Unverified  []string     `json:"unverified,omitempty"`   // base images outside the repository, with reasons
 	BaseChanged bool         `json:"base_changed,omitempty"` // one of them has other content
+
+	PurgeWarning string `json:"purge_warning,omitempty"` // needed files are near the purge age
 }
 
 // RepoDamage describes one damaged object and the checkpoints that it affects.
