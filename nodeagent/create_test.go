@@ -57,7 +57,7 @@ func TestCreateGuests_RepetitionLeavesARunningClusterAlone(t *testing.T) {
 func TestCreateGuests_LeavesNothingWhenOneFails(t *testing.T) {
 	b := newRig(t, 0)
 	kernel := filepath.Join(t.TempDir(), "kernel")
-	if err := os.WriteFile(kernel, []byte("kernel"), 0o600); err != nil {
+	if err := os.WriteFile(kernel, []byte("\x00kernel"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	// The second card is refused after the files and the first socket pair were created.

@@ -53,8 +53,9 @@ type Config struct {
 	Patience time.Duration // how long to try again if the cluster cannot be brought up, or saved before an unknown end
 	Poll     time.Duration // between two looks at the cluster, and between two tries of a call
 
-	Console io.Writer                        // gets whole lines
-	Notice  func(format string, args ...any) // tells the user what happens; any goroutine may call it
+	Console    io.Writer                        // gets whole lines
+	RawConsole bool                             // keep the escape sequences in them
+	Notice     func(format string, args ...any) // tells the user what happens; any goroutine may call it
 }
 
 // Outcome says how an attempt has ended.

@@ -11,6 +11,7 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 )
 
 // maxLine is the length at which a line is broken, in bytes.
@@ -145,6 +146,9 @@ func (c *console) endLine() {
 }
 
 func (c *console) write(line string) {
+	if !c.RawConsole { // the job may be interactive, and its output file is read on a terminal
+		line = string(new(text.Filter).Append(nil, []byte(line)))
+	}
 	if c.labelled {
 		line = c.guest + ": " + line
 	}

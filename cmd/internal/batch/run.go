@@ -55,6 +55,7 @@ type runner struct {
 
 	request          api.BeginAttemptRequest
 	atWalltime       string
+	rawConsole       bool
 	margin, patience time.Duration
 
 	id          string
@@ -76,6 +77,7 @@ func (r *runner) addFlags(c *cobra.Command) {
 	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do when time is up")
 	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
 	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
+	f.BoolVar(&r.rawConsole, "raw-console", false, "keep the guests' escape sequences")
 	verb.Complete(c, "at-walltime", atWalltimeNames)
 }
 
@@ -186,7 +188,7 @@ func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, 
 		Request: &r.request, End: r.end, Warnings: warnings,
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
 		Requeued: r.requeued,
-		Console:  r.env.Stdout, Notice: r.env.Notice,
+		Console:  r.env.Stdout, RawConsole: r.rawConsole, Notice: r.env.Notice,
 	})
 }
 
