@@ -109,6 +109,7 @@ func (a *Agent) assemble(p parts) {
 		background = pacer.Off()
 	}
 	files := hostfile.NewFiles(rules, hostfile.AnswerBudget)
+	a.exemptClusters(files, p.journal)
 	images := hostfile.NewImages(files, p.journal, background.Beside)
 	a.limitTables(images.Tables())
 	repo := a.cfg.Repository

@@ -64,6 +64,7 @@ type Config struct {
 	// AllowedPaths are the directories whose files specifications may name: kernels, RAM disks,
 	// disk images, and sockets of QEMUs to be adopted. Default: /srv and /boot.
 	AllowedPaths []string
+	defaultPaths bool // AllowedPaths was not set; see exemptClusters
 
 	// Bridges maps the names that specifications use to the Linux bridges of this node that
 	// clusters may be connected to. If empty, clusters have no way out of this node.
@@ -138,7 +139,7 @@ func (c *Config) applyDefaults() error {
 		c.Jobs = admission.DefaultDir
 	}
 	if c.AllowedPaths == nil {
-		c.AllowedPaths = defaultAllowedPaths
+		c.AllowedPaths, c.defaultPaths = defaultAllowedPaths, true
 	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
