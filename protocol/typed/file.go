@@ -81,7 +81,8 @@ var syntaxForm = regexp.MustCompile(`^line (\d+): (.*)$`)
 var (
 	tabForm     = regexp.MustCompile(`(?m)^ *\t[ \t]*[^ \t\r\n#]`)
 	bracketForm = regexp.MustCompile(`(?m)^[^#\n]*?[\[{][^#\n"']*?\w\[[0-9]`)
-	crampedForm = regexp.MustCompile(`(?m)^[ -]*[a-z_]+(:[^\s]|[ \t]*=)`)
+	crampedForm = regexp.MustCompile(`(?m)^ *[a-z_]+(:[^\s]|[ \t]*=)`)
+	fenceForm   = regexp.MustCompile("(?m)^```")
 )
 
 // Syntax explains an error with which the YAML library has refused data. The library's words and line
@@ -104,12 +105,15 @@ func Syntax(data []byte, err error) (line int, reason string) {
 		form   *regexp.Regexp
 		advice string
 	}{
+		{fenceForm, "is a Markdown fence; remove it"},
 		{tabForm, "is indented with a tab; use spaces"},
 		{bracketForm, `has a range inside [ ] or { }; put it in quotes, as in "cn[1-4]"`},
 		{crampedForm, "needs a colon and a space after its key"},
 	} {
-		if at := usual.form.FindIndex(data); at != nil {
-			return line, reason + " (line " + strconv.Itoa(lineAt(at[0])) + " " + usual.advice + ")"
+		for _, at := range usual.form.FindAllIndex(data, 100) {
+			if near := lineAt(at[0]); near >= line-1 && near <= line+2 {
+				return line, reason + " (line " + strconv.Itoa(near) + " " + usual.advice + ")"
+			}
 		}
 	}
 	return line, reason

@@ -146,10 +146,11 @@ func TestYAML_KeepsBlanksOnlyInsideValues(t *testing.T) {
 
 func TestSyntax_NamesTheUsualCauses(t *testing.T) {
 	for file, want := range map[string]string{
-		"a:\n\tb: c\n":      "line 2 is indented with a tab",
-		"a: [cn[1-4]]\n":    "put it in quotes",
-		"a:b\nc: d\n":       "line 1 needs a colon and a space",
-		"a: b\n# caf\xe9\n": "2 the text is not UTF-8",
+		"a:\n\tb: c\n":       "line 2 is indented with a tab",
+		"a: [cn[1-4]]\n":     "put it in quotes",
+		"```yaml\na: b\n```": "Markdown fence",
+		"a:b\nc: d\n":        "line 1 needs a colon and a space",
+		"a: b\n# caf\xe9\n":  "2 the text is not UTF-8",
 	} {
 		err := yaml.Unmarshal([]byte(file), new(yaml.Node))
 		if err == nil {
