@@ -145,6 +145,7 @@ type Canary struct {
 	// (blocks of a stream), joined by "+". Each wire gets Rate datagrams per second, or
 	// fewer if a stream does not accept that many. Default "udp".
 	Wires string
+	Every time.Duration // time between two CANARY lines, in whole milliseconds; default 1s
 }
 
 // AllWires is the value of Canary.Wires for all wires.
@@ -163,10 +164,17 @@ type Writer struct {
 	BallastMiB int           // size of the memory that is filled once and then only checked
 	Length     time.Duration // how long to write, in whole seconds; 0 means forever
 	Every      time.Duration // time between two DIRTY lines, in whole milliseconds; default 1s
+	// Step is the time between two bursts of writes, each with one record on the disk, in whole milliseconds.
+	// By default, the program writes all the time.
+	Step time.Duration
 }
 
 // DefaultWriter returns parameters that suit every guest.
 func DefaultWriter() Writer { return Writer{MiB: 16} }
+
+// StepRecords is the number of records on the disk of a Writer with a Step. The program checks each before it
+// replaces it. It is STEP_RECORDS in programs/src/dirty.c.
+const StepRecords = 32
 
 // maxWriterThreads is MAX_THREADS in programs/src/dirty.c.
 const maxWriterThreads = 64
@@ -331,10 +339,16 @@ func (c Cluster) Cmdline(index int) string {
 		}
 		words = append(words, fmt.Sprintf("fermata.canary=%d,%d,%s,%d,%s",
 			c.Canary.Rate, c.Canary.SizeBytes, device, int(c.Canary.Length.Seconds()), c.Canary.Wires))
+		if c.Canary.Every > 0 {
+			words[len(words)-1] += fmt.Sprintf(",%d", c.Canary.Every.Milliseconds())
+		}
 	}
 	if c.Work&RunDirty != 0 {
 		words = append(words, fmt.Sprintf("fermata.dirty=%d,%g,%d,%d,%d,%d",
 			c.Writer.MiB, c.Writer.Rate, c.Writer.Threads, c.Writer.BallastMiB, int(c.Writer.Length.Seconds()), c.Writer.Every.Milliseconds()))
+		if c.Writer.Step > 0 {
+			words[len(words)-1] += fmt.Sprintf(",%d", c.Writer.Step.Milliseconds())
+		}
 	}
 	if c.Work&RunSecret != 0 {
 		told := 0

@@ -4,7 +4,7 @@
  * traffic around it is.
  *
  *	canary -i INDEX -c COUNT -n A.B.C -d DEVICE -r RATE -s SIZE [-w WIRES]
- *		[-t SECONDS] [-g GRACE] [-1]
+ *		[-t SECONDS] [-g GRACE] [-e MS] [-1]
  *
  * RATE is the number of datagrams per second to each peer, and SIZE their size in bytes.
  * WIRES lists the transports, joined by +: udp, eth (bare Ethernet frames) and tcp (blocks
@@ -17,6 +17,7 @@
  *	report	write CANARY-FINAL per peer and CANARY-END; again every REPEAT seconds,
  *		since the console of a guest restarted later begins empty
  *
+ * It prints its status every MS milliseconds (default 1000).
  * With -1 the canary ends LINGER seconds after its first report.
  */
 #include "canary.h"
@@ -375,9 +376,9 @@ static void wait_until(double when)
 	}
 }
 
-static void run(void)
+static void run(double every)
 {
-	double nag_at = 0, status_at = uptime_seconds() + 1, due = 0, stop_at = 0, report_at = 0, end_at = 0;
+	double nag_at = 0, status_at = uptime_seconds() + every, due = 0, stop_at = 0, report_at = 0, end_at = 0;
 
 	for (;;) {
 		read_data();
@@ -421,7 +422,7 @@ static void run(void)
 		if (now >= status_at) {
 			if (phase != PHASE_REPORT)
 				say_status();
-			status_at = now + 1;
+			status_at = now + every;
 		}
 		wait_until(wake);
 	}
@@ -429,7 +430,7 @@ static void run(void)
 
 static void usage(void)
 {
-	fprintf(stderr, "usage: canary -i INDEX -c COUNT -n A.B.C -d DEVICE -r RATE -s SIZE [-w WIRES] [-t SECONDS] [-g GRACE] [-1]\n");
+	fprintf(stderr, "usage: canary -i INDEX -c COUNT -n A.B.C -d DEVICE -r RATE -s SIZE [-w WIRES] [-t SECONDS] [-g GRACE] [-e MS] [-1]\n");
 	exit(2);
 }
 
@@ -475,10 +476,10 @@ int main(int argc, char **argv)
 {
 	char udp[] = "udp", *wires = udp;
 	const char *net = NULL;
-	double rate = 0;
+	double rate = 0, every = 1;
 	int c;
 
-	while ((c = getopt(argc, argv, "i:c:n:d:r:s:w:t:g:1")) != -1) {
+	while ((c = getopt(argc, argv, "i:c:n:d:r:s:w:t:g:e:1")) != -1) {
 		switch (c) {
 		case 'i': opt.me = atoi(optarg); break;
 		case 'c': opt.count = atoi(optarg); break;
@@ -489,13 +490,14 @@ int main(int argc, char **argv)
 		case 'w': wires = optarg; break;
 		case 't': opt.seconds = atof(optarg); break;
 		case 'g': opt.grace = atof(optarg); break;
+		case 'e': every = atof(optarg) / 1e3; break;
 		case '1': opt.once = true; break;
 		default: usage();
 		}
 	}
 	if (opt.count < 2 || opt.count > MAX_GUESTS || opt.me < 1 || opt.me > opt.count || net == NULL ||
 	    opt.device == NULL || rate <= 0 || rate > 100000 || opt.size < sizeof(struct datagram) ||
-	    opt.size > MAX_DATAGRAM)
+	    opt.size > MAX_DATAGRAM || every <= 0)
 		usage();
 	opt.interval = 1 / rate;
 	set_up_peers(net);
@@ -504,6 +506,6 @@ int main(int argc, char **argv)
 	sigaction(SIGTERM, &act, NULL);
 	set_up_wires(wires);
 	control_fd = open_socket(CONTROL_PORT, opt.device);
-	run();
+	run(every);
 	return 0;
 }

@@ -1,7 +1,7 @@
 /* dirty rewrites memory page by page and checks each page first. It finds pages that a
  * checkpoint or a restart has torn, lost, mixed up or reverted.
  *
- *	dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] MIB RATE [THREADS]
+ *	dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] MIB RATE [THREADS]
  *
  * MIB of memory are rewritten at RATE MiB a second, or as fast as possible when
  * RATE is 0, by THREADS threads with a part of the memory each. A round visits
@@ -12,7 +12,8 @@
  * it prints DIRTY-END with the totals and exits. It prints DIRTY-BAD for the first
  * MAX_TOLD bad pages. A bad page is counted once and then rewritten. With DEVICE, it also
  * keeps a disk busy (records.c). With -b, it fills MIB of further memory once, and checks
- * one page of it for every BALLAST_EVERY pages that it rewrites.
+ * one page of it for every BALLAST_EVERY pages that it rewrites. With -s, it works in
+ * steps that are MS milliseconds apart, each with one record, so that the guest is mostly idle.
  */
 #include "dirty.h"
 
@@ -42,6 +43,9 @@
 
 #define MAX_TOLD 16
 
+/* STEP_RECORDS is the number of records on the disk with -s. A round of them takes seconds. */
+#define STEP_RECORDS 32
+
 /* BALLAST_EVERY keeps the checks of ballast a small part of the work. */
 #define BALLAST_EVERY 16
 
@@ -70,6 +74,7 @@ struct instant {
 
 static struct part parts[MAX_THREADS];
 static int threads = 1;
+static double step; /* seconds; 0 without -s */
 static struct records records = { .fd = -1 };
 static atomic_bool over;
 static atomic_int told;
@@ -148,19 +153,18 @@ static void note_gap(struct part *p, double seconds)
 
 static void *run(void *argument)
 {
-	static const struct timespec slice = { 0, (long)(SLICE * 1e9) };
 	struct part *p = argument;
 	double before = uptime_seconds(), owed = 0;
 
 	while (!atomic_load(&over)) {
 		if (p->rate > 0)
-			nanosleep(&slice, NULL);
+			usleep((useconds_t)((step > 0 ? step : SLICE) * 1e6));
 		double now = uptime_seconds();
 		note_gap(p, now - before);
 		if (p->rate > 0) {
 			owed += (now - before) * p->rate;
 			/* a slow machine, or a page in many slices: at least one page stays owed */
-			double most = MAX_BACKLOG * p->rate > 1 ? MAX_BACKLOG * p->rate : 1;
+			double backlog = (MAX_BACKLOG + step) * p->rate, most = backlog > 1 ? backlog : 1;
 			if (owed > most)
 				owed = most;
 			rewrite(p, (uint64_t)owed);
@@ -176,8 +180,11 @@ static void *run(void *argument)
 static void *run_records(void *argument)
 {
 	(void)argument;
-	while (!atomic_load(&over))
+	while (!atomic_load(&over)) {
 		records_step(&records);
+		if (step > 0)
+			usleep((useconds_t)(step * 1e6));
+	}
 	return NULL;
 }
 
@@ -258,18 +265,19 @@ int main(int argc, char **argv)
 	pthread_t running[MAX_THREADS], disk;
 	int option;
 
-	while ((option = getopt(argc, argv, "o:e:t:d:b:")) != -1) {
+	while ((option = getopt(argc, argv, "o:e:t:d:b:s:")) != -1) {
 		switch (option) {
 		case 'o': line_open(optarg); break;
 		case 'e': every = positive(optarg, "interval", 1) / 1e3; break;
 		case 't': seconds = positive(optarg, "seconds", 0); break;
 		case 'd': device = optarg; break;
 		case 'b': ballast_mib = positive(optarg, "ballast MiB", 0); break;
+		case 's': step = positive(optarg, "step", 0) / 1e3; break;
 		default: optind = argc + 1;
 		}
 	}
 	if (argc - optind != 2 && argc - optind != 3) {
-		fprintf(stderr, "usage: dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] MIB RATE [THREADS]\n");
+		fprintf(stderr, "usage: dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] MIB RATE [THREADS]\n");
 		return 2;
 	}
 	uint64_t mib = (uint64_t)positive(argv[optind], "MiB", 1);
@@ -283,6 +291,8 @@ int main(int argc, char **argv)
 	}
 	if (device != NULL)
 		records_open(&records, device);
+	if (step > 0 && records.slots > STEP_RECORDS)
+		records.slots = STEP_RECORDS;
 	uint64_t pages = lay_out(mib, (uint64_t)ballast_mib, rate);
 
 	for (int i = 0; i < threads; i++)
