@@ -42,13 +42,14 @@ const (
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
 	Cgroup     Tier = "cgroup"      // a writable cgroup2 file system, see CgroupDir
 	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
+	Site       Tier = "site"        // mmdebstrap, rpm and make in PATH, to build machines and packages
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
 )
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, Site, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

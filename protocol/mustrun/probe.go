@@ -42,6 +42,8 @@ func probe(tier Tier) error {
 		return inPath("libvirtd", "virsh")
 	case Tools:
 		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
+	case Site:
+		return inPath("mmdebstrap", "rpm", "make")
 	case Cgroup:
 		_, err := CgroupDir()
 		return err
