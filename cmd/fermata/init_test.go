@@ -103,6 +103,9 @@ func TestInit_MakesAnInstallationThatRuns(t *testing.T) {
 	if got := succeeds(t, nil, "certs", "renew", "--dir", string(head), "--all"); strings.Count(got, "yes") != 3 {
 		t.Errorf("want three renewals:\n%s", got)
 	}
+	if r := fermata(t, nil, "certs", "renew", "--dir", string(node), "--all"); !strings.Contains(r.stderr, "init bundle") {
+		t.Errorf("renewal without the authority: %+v", r)
+	}
 	head.confine(t, "coordinator.yaml", "agent.yaml")
 	node.confine(t, "agent.yaml")
 	head.edit(t, "coordinator.yaml", "listen: [", "listen: [unix:"+head.file("run/new/c.sock")+", ")

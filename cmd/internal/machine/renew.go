@@ -1,7 +1,9 @@
 package machine
 
 import (
+	"errors"
 	"io"
+	"io/fs"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -10,6 +12,7 @@ import (
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
+	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 )
 
@@ -52,6 +55,7 @@ authority's directory that expires within 30 days, and lists the others.
 
 Copy the new files to their machines. Daemons use them for new connections and
 need no restart. New certificates are valid for as long as the old ones were.
+For a node that was set up with "fermata init join", write a new bundle instead.
 
 With --authority, renew the authority's own certificate instead, for ten years.
 Its key stays the same, so every certificate that it has issued stays valid.
@@ -70,6 +74,9 @@ any coordinator that has an embedded etcd.`,
 				return app.Usagef("give certificates or --all, not both")
 			}
 			d, err := r.run(args)
+			if path, ok := errors.AsType[*fs.PathError](err); ok && path.Path == identity.CAKeyPath(r.dir) {
+				err = fault.WithHint(err, `renew as root on the machine with the authority; see also "fermata init bundle"`)
+			}
 			if err != nil {
 				return classifyFile(err)
 			}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,8 @@ import (
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/text"
+	"fermata/protocol/typed"
 )
 
 func newBundleCommand(env *app.Env) *cobra.Command {
@@ -47,7 +50,7 @@ credentials for etcd. This needs an external etcd.
 To renew the certificates of a node, write a new bundle for it, and give that to
 "fermata init join --renew".`,
 		Example: `  fermata init bundle node2 --address 192.0.2.12
-  fermata init bundle --out /root/bundles node{2..16}
+  fermata init bundle --out /root/bundles 'node[02-16]'
   fermata init bundle --standby head2`,
 		Args: func(c *cobra.Command, args []string) error {
 			return verb.Names("NAME")(c, args[:min(len(args), 1)])
@@ -94,6 +97,9 @@ func (d bundles) WriteTable(w io.Writer) error {
 	return writeAdvice(w, d.Warnings, d.Next)
 }
 
+// maxBundles limits the number of nodes of one command.
+const maxBundles = 10000
+
 // bundler holds the flags of "init bundle".
 type bundler struct {
 	dir, address, out string
@@ -134,7 +140,7 @@ func (b bundler) create(ctx context.Context, names []string) (bundles, error) {
 			return d, err
 		}
 		d.Next = append(d.Next,
-			fmt.Sprintf("ssh root@%s fermata init join - < %s && rm %[2]s", node.Address, word(node.File)))
+			fmt.Sprintf("ssh root@%s fermata init join - < %s && rm %[2]s", node.Address, text.Command(node.File)))
 	}
 	return d, nil
 }
@@ -142,6 +148,10 @@ func (b bundler) create(ctx context.Context, names []string) (bundles, error) {
 // plan chooses the address and the file of each node.
 func (b bundler) plan(ctx context.Context, names []string) (bundles, error) {
 	d := bundles{Warnings: []string{}}
+	names, err := typed.Hosts(strings.Join(names, ","), maxBundles)
+	if err != nil {
+		return d, app.Usage(err)
+	}
 	info, err := os.Stat(b.out)
 	intoDir := b.out == "" || err == nil && info.IsDir()
 	switch {
@@ -221,7 +231,7 @@ func (b bundler) files(node bundle) (_ []file, err error) {
 	agent.setNode(node.Name, node.Address)
 	agent.setCertificate(remote.ConfigDir, identity.RoleAgent)
 	agent.remove("memory_mib", "agent_mib", "capture_mib")
-	c.carry(agent, "repository_key_file", repositoryKey)
+	c.carry(agent, "repository_key_file", b.head.Repository.Key.File, repositoryKey)
 	if b.standby {
 		if at := net.JoinHostPort(node.Address, coordinatorPort); !slices.Contains(coordinators, at) {
 			coordinators = append(coordinators, at)
@@ -246,19 +256,24 @@ func (b bundler) files(node bundle) (_ []file, err error) {
 }
 
 func (b bundler) addCoordinator(c *cargo, node bundle) {
-	s := c.read(filepath.Join(b.dir, coordinatorYAML))
-	etcd := settings{s.get("etcd")}
-	if c.err == nil && len(etcd.get("endpoints").Content) == 0 {
-		c.err = app.Usagef("--standby: coordinators cannot share an embedded etcd; set etcd.endpoints in %s first",
-			filepath.Join(b.dir, coordinatorYAML))
+	var head config.Coordinator
+	path := filepath.Join(b.dir, coordinatorYAML)
+	err := config.Read(path, &head)
+	if err == nil && len(head.Etcd.Endpoints) == 0 {
+		err = app.Usagef("--standby: coordinators cannot share an embedded etcd; set etcd.endpoints in %s first", path)
 	}
+	if c.err = errors.Join(c.err, err); c.err != nil {
+		return
+	}
+	s := c.read(path)
+	etcd := settings{s.get("etcd")}
 	s.setCoordinator(node.Address)
 	s.setCertificate(remote.ConfigDir, identity.RoleCoordinator)
-	c.carry(s, "repository_key_file", repositoryKey)
-	c.carry(etcd, "ca", "etcd-ca.crt")
-	c.carry(etcd, "certificate", "etcd-client.crt")
-	c.carry(etcd, "key", "etcd-client.key")
-	c.carry(etcd, "password_file", "etcd.password")
+	c.carry(s, "repository_key_file", head.Repository.Key.File, repositoryKey)
+	c.carry(etcd, "ca", head.Etcd.CA, "etcd-ca.crt")
+	c.carry(etcd, "certificate", head.Etcd.Certificate, "etcd-client.crt")
+	c.carry(etcd, "key", head.Etcd.Key, "etcd-client.key")
+	c.carry(etcd, "password_file", head.Etcd.PasswordFile, "etcd.password")
 	c.add(s.file(coordinatorYAML))
 }
 
@@ -290,9 +305,9 @@ func (c *cargo) read(path string) settings {
 	return newSettings("")
 }
 
-// carry adds the file that a setting names to the bundle, under the given name.
-func (c *cargo) carry(s settings, key, name string) {
-	if path := s.get(key).Value; path != "" {
+// carry adds the file at path to the bundle under the given name, and makes a setting name it.
+func (c *cargo) carry(s settings, key, path, name string) {
+	if path != "" {
 		data, err := os.ReadFile(path)
 		c.add(file{name, data}, err)
 		s.set(key, filepath.Join(remote.ConfigDir, name), "")

@@ -21,6 +21,7 @@ import (
 	"fermata/imageio/seal"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/text"
 )
 
 // head describes the head node that "init" is to set up.
@@ -119,8 +120,8 @@ func (h head) result(warnings []string) result {
 	nodes, bundle := "fermata node list", "fermata init bundle"
 	if h.dir != remote.ConfigDir {
 		at := net.JoinHostPort(h.address, coordinatorPort)
-		nodes = fmt.Sprintf("%s=%s %s --coordinator %s", remote.EnvCerts, word(h.dir), nodes, word(at))
-		bundle += " --dir " + word(h.dir)
+		nodes = fmt.Sprintf("%s=%s %s --coordinator %s", remote.EnvCerts, text.Command(h.dir), nodes, text.Command(at))
+		bundle += " --dir " + text.Command(h.dir)
 	}
 	r.Next = append(r.Next, nodes)
 	if len(h.standbys) > 0 {
@@ -361,7 +362,8 @@ func (h head) checkRepository(ctx context.Context) (exists bool, err error) {
 		return true, err
 	}
 	return true, fault.WithHint(fault.New(fault.Mismatch, "repository %s belongs to installation %s", cfg.Dir, owner),
-		"choose another directory, or stop its coordinators and run fermata repo release --repository "+word(cfg.Dir))
+		"choose another directory, or stop its coordinators and run fermata repo release --repository "+
+			text.Command(cfg.Dir))
 }
 
 func (h head) createRepository(ctx context.Context, d *directory) error {

@@ -13,6 +13,7 @@ import (
 
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 )
 
 // settings is a mapping in a configuration file, with its comments.
@@ -25,7 +26,7 @@ func newSettings(comment string) settings {
 // parseSettings parses the content of a configuration file.
 func parseSettings(f file) (settings, error) {
 	var doc yaml.Node
-	if err := yaml.Unmarshal(f.data, &doc); err != nil {
+	if err := yaml.Unmarshal(typed.YAML(f.data), &doc); err != nil {
 		return settings{}, fault.Wrap(fault.Invalid, err, "%s", f.name)
 	}
 	if len(doc.Content) == 0 || doc.Content[0].Kind != yaml.MappingNode {

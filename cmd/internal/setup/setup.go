@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
+	"fermata/protocol/text"
 )
 
 // Command returns the command "init" with its subcommands.
@@ -109,17 +110,17 @@ func (r result) WriteTable(w io.Writer) error {
 }
 
 func writeAdvice(w io.Writer, warnings, next []string) error {
-	var text strings.Builder
+	var advice strings.Builder
 	for _, warning := range warnings {
-		fmt.Fprintf(&text, "\nWarning: %s.\n", render.Clean(warning))
+		fmt.Fprintf(&advice, "\nWarning: %s.\n", render.Clean(warning))
 	}
 	if len(next) > 0 {
-		text.WriteString("\nNext:\n")
+		advice.WriteString("\nNext:\n")
 	}
 	for _, command := range next {
-		fmt.Fprintf(&text, "  %s\n", render.Clean(command))
+		fmt.Fprintf(&advice, "  %s\n", render.Clean(command))
 	}
-	_, err := io.WriteString(w, text.String())
+	_, err := io.WriteString(w, advice.String())
 	return err
 }
 
@@ -130,15 +131,7 @@ func startCommands(dir string, daemons ...string) []string {
 	}
 	var commands []string // the services read only the default directory
 	for _, d := range daemons {
-		commands = append(commands, fmt.Sprintf("fermata %s --config %s", d, word(filepath.Join(dir, d+".yaml"))))
+		commands = append(commands, text.Command("fermata", d, "--config", filepath.Join(dir, d+".yaml")))
 	}
 	return commands
-}
-
-// word quotes s for a shell if necessary.
-func word(s string) string {
-	if !strings.ContainsAny(s, " \t\"'\\$`&|;<>()*?[]{}#~!") {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

@@ -105,6 +105,7 @@ func bundleOf(t *testing.T, b bundler, name string) []file {
 }
 
 func TestInit_ChoosesAnAddressThatOthersCanReach(t *testing.T) {
+	shared := newHead(t).repository // creating one takes long
 	for _, c := range []struct {
 		resolves          string
 		hasRoute          bool
@@ -117,7 +118,7 @@ func TestInit_ChoosesAnAddressThatOthersCanReach(t *testing.T) {
 		{"127.0.1.1", false, "127.0.0.1:7420", "127.0.0.1:7420", 1},
 	} {
 		h := newHead(t)
-		h.network = madeUp(c.resolves, c.hasRoute)
+		h.network, h.repository = madeUp(c.resolves, c.hasRoute), shared
 		r := must(h.create(t.Context()))(t)
 		a := agentIn(t, h.dir)
 		if a.Name != "head" || a.Listen != c.listen || a.Advertise != c.advertise || len(r.Warnings) != c.warnings {
@@ -210,13 +211,20 @@ func TestInit_ReplacesNothing(t *testing.T) {
 }
 
 func TestInit_CompletesARunThatWasKilledAtAnyFile(t *testing.T) {
+	shared := newHead(t).repository // creating one takes long
 	for written := range len(headFiles) + 1 {
-		h := newHead(t)
-		h.encrypt = true
+		h, want := newHead(t), len(headFiles)
+		if written == 0 {
+			h.encrypt, want = true, want+1
+		} else {
+			h.repository = shared
+		}
 		killed := h
 		must(killed.complete(t.Context()))(t)
 		d := must(lockDirectory(h.dir, ""))(t)
-		check(t, killed.createRepository(t.Context(), d))
+		if written <= 1 {
+			check(t, killed.createRepository(t.Context(), d))
+		}
 		files := must(killed.plan(must(killed.configuration())(t)))(t)
 		check(t, d.write(files[:written], false))
 		_, err := h.create(t.Context())
@@ -231,7 +239,7 @@ func TestInit_CompletesARunThatWasKilledAtAnyFile(t *testing.T) {
 		must(h.create(t.Context()))(t)
 		agentIn(t, h.dir)
 		must(identity.Renew(h.dir, filepath.Join(h.dir, "agent.crt"), 0))(t)
-		if got := contents(t, h.dir); len(got) != len(headFiles)+1 {
+		if got := contents(t, h.dir); len(got) != want {
 			t.Errorf("killed after %d files: %d files in the end", written, len(got))
 		}
 	}
@@ -241,7 +249,7 @@ func TestJoin_GivesTheNodeItsOwnCertificateAndTheSharedSettings(t *testing.T) {
 	h := newHead(t)
 	h.encrypt = true
 	must(h.create(t.Context()))(t)
-	edited := contents(t, h.dir)[agentYAML] + "fabric_plaintext: true\nmemory_mib: 100\n"
+	edited := "\ufeff" + contents(t, h.dir)[agentYAML] + "fabric_plaintext:\u00a0true\r\nmemory_mib: 100\r\n"
 	check(t, os.WriteFile(filepath.Join(h.dir, agentYAML), []byte(edited), 0o644))
 	files := bundleOf(t, bundler{dir: h.dir, address: "n7"}, "007") // YAML would read this name as a number
 	j := joiner{dir: filepath.Join(t.TempDir(), "a #dir: x"), network: h.network}
@@ -321,7 +329,7 @@ func TestBundle_ChecksAllNodesFirst(t *testing.T) {
 	if left := contents(t, b.out); len(left) > 0 {
 		t.Errorf("%d files were written", len(left))
 	}
-	if d := must(b.create(t.Context(), []string{"n2", "n3"}))(t); len(d.Bundles) != 2 || len(d.Warnings) != 2 {
+	if d := must(b.create(t.Context(), []string{"n[2-3]"}))(t); len(d.Bundles) != 2 || len(d.Warnings) != 2 {
 		t.Errorf("%+v, want two bundles, and warnings of the unknown names", d)
 	}
 	_, err := b.create(t.Context(), []string{"n3"})
