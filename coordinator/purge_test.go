@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fermata/coordinator"
 )
 
 func TestKeeper_WarnsBeforeAPurge(t *testing.T) {
 	const day = 24 * time.Hour
 	l, clock := newTimedRig(t, "n1")
-	l.purgeAge = 30 * day
+	l.change = func(cfg *coordinator.Config) { cfg.PurgeAge = 30 * day }
 	c := l.ready(0)
 	begun := clock.Now()
 	l.await("a warning", func() bool {

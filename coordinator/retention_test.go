@@ -10,6 +10,7 @@ import (
 
 	"github.com/jonboulle/clockwork"
 
+	"fermata/coordinator"
 	"fermata/coordinator/coordinatortest"
 	"fermata/imageio/prune"
 	"fermata/protocol/api"
@@ -51,10 +52,7 @@ func TestRetention_RunsBesideRounds(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	l.await("no garbage is left", func() bool {
-		plan, err := prune.NewPlan(t.Context(), l.repo, prune.Options{})
-		return err == nil && plan.GarbagePacks == 0 && l.packFiles("*.condemned.*") == 0
-	})
+	l.awaitNoGarbage()
 	if reason := c.schedule("web").GetReason(); reason != "" {
 		t.Errorf("the schedule reports %q", reason)
 	}
@@ -62,6 +60,44 @@ func TestRetention_RunsBesideRounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.wantFirst("web", 4)
+}
+
+// TestRetention_SweepsBetweenTheRoundsOfOldAgents: those fail if a pack that they need is condemned.
+func TestRetention_SweepsBetweenTheRoundsOfOldAgents(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.scheduled("web", "{every: never, keep: {last: 1}}", "a")
+	c.running("db", "a")
+	release := make(chan struct{})
+	ended := l.park("n1", coordinatortest.Persist, release, func() error {
+		_, err := c.checkpoint("db")
+		return err
+	})
+	old := &api.RegisterRequest{Node: &api.NodeInfo{Name: "old", Address: "127.0.0.1:1", FabricAddress: "127.0.0.1:1"}}
+	for i := range byte(5) {
+		if _, err := c.registry.Register(t.Context(), old); err != nil {
+			t.Fatal(err)
+		}
+		l.touch("web", "a", i+1)
+		c.mustCheckpoint("web")
+		l.await("one checkpoint is left", func() bool { return len(l.committed("web")) == 1 })
+	}
+	if n := l.packFiles("*.condemned.*"); n > 0 {
+		t.Errorf("%d packs were condemned during a round", n)
+	}
+	close(release)
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
+	l.awaitNoGarbage()
+}
+
+func (l *rig) awaitNoGarbage() {
+	l.t.Helper()
+	l.await("no garbage is left", func() bool {
+		plan, err := prune.NewPlan(l.t.Context(), l.repo, prune.Options{})
+		return err == nil && plan.GarbagePacks == 0 && l.packFiles("*.condemned.*") == 0
+	})
 }
 
 func TestRetention_RespectsARollback(t *testing.T) {
@@ -126,5 +162,20 @@ func TestKeeper_ContinuesAfterTheClockWasSetBack(t *testing.T) {
 	c.awaitNext(clock.FakeClock, "later checkpoints replace it", func(s *api.ScheduleStatus) bool {
 		left := l.committed("web")
 		return len(left) > 0 && left[0] > before+1 && !strings.Contains(s.GetReason(), "cannot")
+	})
+}
+
+func TestScrub_ContinuesAfterTheClockWasSetBack(t *testing.T) {
+	l := newRig(t, "n1")
+	clock := &steppingClock{FakeClock: clockwork.NewFakeClock()}
+	clock.ahead.Store(int64(10 * 365 * 24 * time.Hour))
+	l.clock = clock
+	l.change = func(cfg *coordinator.Config) { cfg.Verify.Every = time.Hour }
+	c := l.ready(0)
+	c.awaitEvents("scrub-done", 1)
+	clock.ahead.Store(0)
+	l.await("another verification", func() bool {
+		clock.Advance(time.Hour)
+		return len(c.events("scrub-done")) > 1
 	})
 }

@@ -55,8 +55,7 @@ type rig struct {
 	disk     *coordinatortest.Disk
 	timeouts coordinator.Timeouts
 	leaseTTL time.Duration
-	grace    time.Duration // for calls in flight when a coordinator stops
-	purgeAge time.Duration
+	grace    time.Duration             // for calls in flight when a coordinator stops
 	clock    clockwork.Clock           // for the schedule of checkpoints; nil: the system's
 	change   func(*coordinator.Config) // changes the configuration of each coordinator; may be nil
 	cut      map[string]func()         // stops each agent; its guests remain
@@ -188,7 +187,6 @@ func (l *rig) start(i int) *client {
 		Listen: []string{l.address(i)}, Plaintext: true,
 		State:      &coordinator.State{Store: l.state, Elector: coordinatortest.Candidate{Election: l.election, Address: l.address(i)}},
 		Repository: l.repoConfig(), Timeouts: l.timeouts, NodeLeaseTTL: l.leaseTTL, Clock: l.clock,
-		PurgeAge:      l.purgeAge,
 		ShutdownGrace: l.grace, Logger: l.logger().Named(fmt.Sprintf("c%d", i)),
 	}
 	if l.change != nil {

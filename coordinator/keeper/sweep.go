@@ -2,10 +2,12 @@ package keeper
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
@@ -45,11 +47,45 @@ func (k *Keeper) Sweep(a *archive.Archive) {
 	})
 }
 
+// takesPacksBack is a feature of all agents whose rounds take back the condemned packs that they need. It came with
+// the same release.
+const takesPacksBack = api.FeatureTopology
+
+// keepApart waits until nothing uses packs, and keeps it so until end is called, if the rounds of some agent would fail
+// beside a sweep. An operator's work then calls giveWay.
+func (k *Keeper) keepApart(giveWay context.CancelCauseFunc) (end func(), err error) {
+	end = func() {}
+	err = wait.Until(k.ctx, time.Second, func() (bool, error) {
+		nodes, err := k.Store.Nodes(k.ctx)
+		if err != nil {
+			return false, nil // no round begins without the store, and the space can wait
+		}
+		if !slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool {
+			return n.GetAlive() && !slices.Contains(n.GetFeatures(), takesPacksBack)
+		}) {
+			return true, nil
+		}
+		begun, err := k.Term.BeginDeletion(k.ctx, term.Work{Text: "a sweep of the repository", GiveWay: giveWay})
+		if err == nil {
+			end = begun
+		}
+		return err == nil, nil
+	})
+	return end, err
+}
+
 // sweep sweeps once, and returns how long that took without the wait for rounds.
 func (k *Keeper) sweep(a *archive.Archive) (worked time.Duration, err error) {
+	ctx, giveWay := context.WithCancelCause(k.ctx)
+	defer giveWay(nil)
+	end, err := k.keepApart(giveWay)
+	if err != nil {
+		return 0, err
+	}
+	defer end()
 	begun := time.Now()
 	var waited time.Duration
-	err = a.Sweep(k.ctx, func() func(context.Context) error {
+	err = a.Sweep(ctx, func() func(context.Context) error {
 		await := k.Term.Rounds()
 		if await == nil {
 			return nil
@@ -59,5 +95,8 @@ func (k *Keeper) sweep(a *archive.Archive) (worked time.Duration, err error) {
 			return await(ctx)
 		}
 	})
+	if ctx.Err() != nil { // Garbage still has a value
+		err = nil
+	}
 	return time.Since(begun) - waited, err
 }

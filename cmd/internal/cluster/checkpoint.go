@@ -280,8 +280,11 @@ lists the affected guests, and the exit status is 10 (corrupt).`,
 
 func newCheckpointsDeleteCommand(o *operator) *cobra.Command {
 	return o.Confirms(o.Reads(&cobra.Command{
-		Use:               "delete ID",
-		Short:             "Delete a checkpoint",
+		Use:   "delete ID",
+		Short: "Delete a checkpoint",
+		Long: `Delete a checkpoint, and free the space that only it needed. If other clusters
+are taking checkpoints, the coordinator frees the space once those have ended,
+and the command reports no freed bytes.`,
 		Example:           "  fermata checkpoints delete demo@7",
 		Args:              verb.CheckpointID,
 		ValidArgsFunction: o.completeCheckpoints,
