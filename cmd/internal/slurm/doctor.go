@@ -171,7 +171,7 @@ func (s Settings) Checks(ctx context.Context, m Machine) []doctor.Check {
 	}
 	hasDelay := s.atLeast(25, 11) // the default of requeue_delay is cred_expire
 	short := hasDelay && strings.Contains(s["SchedulerParameters"], "requeue_delay")
-	found = map[bool]string{true: "shortened", false: "as long as cred_expire"}[short]
+	found = map[bool]string{true: "shortened", false: "as long as a launch credential is valid"}[short]
 	check("wait after a requeue", short || !hasDelay, doctor.Warn, found, "add requeue_delay=2 to SchedulerParameters")
 	return all
 }
