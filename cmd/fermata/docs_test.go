@@ -121,7 +121,7 @@ func (c documentedCommand) check() error {
 }
 
 func runnable(cmd *cobra.Command) error {
-	if cmd.HasSubCommands() {
+	if cmd.HasSubCommands() && cmd.Use == cmd.Name() { // init also does something itself
 		return fmt.Errorf("%s needs a command", cmd.CommandPath())
 	}
 	return nil
