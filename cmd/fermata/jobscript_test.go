@@ -35,7 +35,8 @@ func newJobHost(t *testing.T, id string, commands map[string]string) jobHost {
 		files[name] = "#!/bin/sh\necho \"$@\" >>" + name + ".calls\n" + script + "\n"
 	}
 	self, selfErr := os.Executable()
-	err = errors.Join(err, selfErr, os.MkdirAll(filepath.Join(h.dir, "jobs", id), 0o755), os.Symlink(self, h.dir+"/fermata"))
+	err = errors.Join(err, selfErr, os.MkdirAll(filepath.Join(h.dir, "jobs", id), 0o755),
+		os.Symlink(self, h.dir+"/fermata"))
 	syscall.ForkLock.RLock() // a child of another test must not inherit a script that is open for writing
 	for name, text := range files {
 		err = errors.Join(err, os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o755))
@@ -100,7 +101,8 @@ func TestJobRun_DoesNotComeBackAfterSIGTERM(t *testing.T) {
 }
 
 // timesOutOnce is a command of Slurm whose first call gets no answer.
-const timesOutOnce = `[ "$(wc -l <"$0.calls")" -gt 1 ] || { echo "Socket timed out on send/recv operation" >&2; exit 1; }`
+const timesOutOnce = `[ "$(wc -l <"$0.calls")" -gt 1 ] ||
+{ echo "Socket timed out on send/recv operation" >&2; exit 1; }`
 
 const slurmScript = "exec fermata slurm run cluster.yaml"
 

@@ -14,7 +14,8 @@ func TestSlurmHook_AdmitsAUserThatTheNodeDoesNotKnow(t *testing.T) {
 	mustrun.Need(t, mustrun.Root)
 	head, _ := initHead(t)
 	head.confine(t, "agent.yaml")
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "slurm", "hook", "--config", head.file("agent.yaml"), "--timeout=2m")
+	cmd := exec.CommandContext(t.Context(), os.Args[0],
+		"slurm", "hook", "--config", head.file("agent.yaml"), "--timeout=2m")
 	cmd.Env = append(os.Environ(), playProgram+"=1",
 		"SLURM_SCRIPT_CONTEXT=prolog_slurmd", "SLURM_JOB_ID=7", "SLURM_JOB_UID=1234567", "SLURM_JOB_GID=7654321")
 	out, err := cmd.CombinedOutput()

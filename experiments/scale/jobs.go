@@ -141,7 +141,8 @@ func (b *batch) measure(ctx context.Context) error {
 	idle := (before + after) / 2
 	b.row.IdleCPUPercent = 100 * idle
 	b.row.CPUMSPerJob = (result.Milliseconds(used) - idle*result.Milliseconds(took)) / float64(jobs)
-	b.note("%d jobs: %.0f ms for each; idle %.1f%% before and %.1f%% after", jobs, b.row.CPUMSPerJob, 100*before, 100*after)
+	b.note("%d jobs: %.0f ms for each; idle %.1f%% before and %.1f%% after",
+		jobs, b.row.CPUMSPerJob, 100*before, 100*after)
 	b.row.PeakMiB, err = result.MemoryMiB(b.coordinator.Process.Pid, "VmHWM")
 	return err
 }

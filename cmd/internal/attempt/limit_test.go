@@ -23,7 +23,8 @@ func TestRun_GuestsMustFitTheAllocation(t *testing.T) {
 	}
 	_, err := s.admit(uid, "1", s.nodes[0]).script().wait()
 	wantClass(t, err, fault.Invalid, "they need 32 MiB, and the job has 20 MiB")
-	s.admit(uid, "1", s.nodes[1:]...).script(specified("guests: [{name: a}, {name: b}]\nplacement: {policy: pack}")).running()
+	packed := specified("guests: [{name: a}, {name: b}]\nplacement: {policy: pack}")
+	s.admit(uid, "1", s.nodes[1:]...).script(packed).running()
 	if on := s.nodes[1].Running(cluster); len(on) != 1 {
 		t.Errorf("node n2 runs %v, want one guest on each node", on)
 	}
