@@ -65,6 +65,9 @@ func runJobs(ctx context.Context, o options, newSite func(i, nodes int) *site, s
 	doc.Goals = []result.Goal{
 		result.AtMost(fmt.Sprintf("%d jobs: most checkpoints of one job", last.Jobs), mostKept, float64(last.MostKept)),
 		result.AtMost(fmt.Sprintf("%d jobs: failed, missed or late", last.Jobs), 0, float64(last.Troubles)),
+		// A leader that falls behind takes fewer checkpoints, and would seem to need less time.
+		result.AtMost(fmt.Sprintf("checkpoints of each of %d jobs, over those of %d", first.Jobs, last.Jobs),
+			1.1, float64(first.Checkpoints*last.Jobs)/float64(max(last.Checkpoints, 1)*first.Jobs)),
 		result.AtMost(fmt.Sprintf("processor time for each job, over that with %d jobs", first.Jobs),
 			1.3, last.CPUMSPerJob/max(first.CPUMSPerJob, 1)),
 	}
@@ -99,50 +102,42 @@ func (b *batch) record(change func(*jobsRow)) {
 	change(&b.row)
 }
 
-// idleShare returns the share of one processor that the coordinator uses without jobs.
-func (b *batch) idleShare(ctx context.Context) (float64, error) {
-	period := b.options.lasts / 6
-	used, err := b.cpu(func() error { return wait.For(ctx, period) })
-	return used.Seconds() / period.Seconds(), err
-}
-
 func (b *batch) measure(ctx context.Context) error {
-	if _, err := b.idleShare(ctx); err != nil { // the first registrations still have effects
+	settle, period := b.options.lasts/6, b.options.lasts/3
+	if err := wait.For(ctx, settle); err != nil { // the first registrations still have effects
 		return err
 	}
-	before, err := b.idleShare(ctx)
+	without, err := b.cpu(func() error { return wait.For(ctx, period) })
 	if err != nil {
 		return err
 	}
+	idle := without.Seconds() / period.Seconds() // of one processor
 	jobs, begun := b.row.Jobs, time.Now()
 	used, err := b.cpu(func() error {
-		g, ctx := errgroup.WithContext(ctx)
+		g, running := errgroup.WithContext(ctx)
 		for i := range jobs {
 			g.Go(func() error {
-				if err := wait.For(ctx, b.options.interval*time.Duration(i)/time.Duration(jobs)); err != nil {
+				if err := wait.For(running, b.options.interval*time.Duration(i)/time.Duration(jobs)); err != nil {
 					return err
 				}
-				if err := b.runJob(ctx, i); err != nil {
+				if err := b.runJob(running, i); err != nil {
 					return fmt.Errorf("job %d: %w", i+1, err)
 				}
 				return nil
 			})
 		}
-		return g.Wait()
+		if err := g.Wait(); err != nil {
+			return err
+		}
+		return wait.For(ctx, settle) // the space of the last checkpoints is freed in the background
 	})
 	if err != nil {
 		return err
 	}
 	took := time.Since(begun)
-	after, err := b.idleShare(ctx)
-	if err != nil {
-		return err
-	}
-	idle := (before + after) / 2
 	b.row.IdleCPUPercent = 100 * idle
 	b.row.CPUMSPerJob = (result.Milliseconds(used) - idle*result.Milliseconds(took)) / float64(jobs)
-	b.note("%d jobs: %.0f ms for each; idle %.1f%% before and %.1f%% after",
-		jobs, b.row.CPUMSPerJob, 100*before, 100*after)
+	b.note("%d jobs: %.0f ms for each", jobs, b.row.CPUMSPerJob)
 	b.row.PeakMiB, err = result.MemoryMiB(b.coordinator.Process.Pid, "VmHWM")
 	return err
 }
