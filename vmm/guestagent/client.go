@@ -167,7 +167,7 @@ func (c *client) call(command string, arguments, into any) error {
 		return err
 	}
 	if err := c.answer(into); err != nil {
-		return fmt.Errorf("%s: %w", command, err)
+		return fmt.Errorf("%s: %w%s", command, err, remedy(command, err))
 	}
 	return nil
 }
