@@ -37,6 +37,8 @@ type Machine interface {
 	ReadySave(ctx context.Context) error
 	// DiskSizes returns the size of each disk in bytes, by its name.
 	DiskSizes(ctx context.Context) (map[string]int64, error)
+	// FlushAside is like FlushDisks, but may be called at any time, and needs no EndFlushes.
+	FlushAside(ctx context.Context) error
 	// EndFlushes removes what FlushDisks has added to the machine. Until then, no disk can be resized.
 	EndFlushes(ctx context.Context) error
 	// Trackable returns nil if the guest's memory can be captured live, else the reason why not.

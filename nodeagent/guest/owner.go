@@ -94,6 +94,9 @@ func (g launched) noSpaceReason(disk string) string {
 
 func (g launched) stallAdvice(s *stall) string {
 	switch {
+	case s.spoilt:
+		return fmt.Sprintf("QEMU does not recover from that, so repair the storage of %s or make room on it, "+
+			"and use `fermata rollback %s`", g.Dir, g.Cluster)
 	case !s.failed && s.class != fault.NoSpace:
 		return "repair the disk, and the agent resumes the guest; the node's log has details"
 	case s.failed, strings.Contains(s.reason, quotaReached):

@@ -40,6 +40,7 @@ const (
 // still exists, and somebody may resume or reset it.
 type stall struct {
 	failed bool // the cause is not a disk error, so the agent does not try to resume the guest
+	spoilt bool // a flush has failed although there was room; see flushFails
 	since  time.Time
 	reason string        // reason for the operator; follows "is paused: "
 	class  fault.Class   // class of the error when a call needs the guest to run
@@ -174,9 +175,24 @@ func (s *stall) due(g *Guest) bool {
 func (h *Host) retry(ctx context.Context, c *Cluster, g *Guest, s stall) {
 	s.wait, s.room = min(2*s.wait, longestRetry), roomFor(g)
 	s.next = time.Now().Add(s.wait)
+	if !s.spoilt && s.room > roomLeft && !strings.Contains(s.reason, quotaReached) && flushFails(ctx, g) {
+		s.spoilt, s.reason = true, "the node cannot flush one of its disks"
+		defer h.Tell()
+		h.Log.Error("guest cannot continue", "cluster", c.Name, "guest", g.Spec.Name, "advice", g.Owner().stallAdvice(&s))
+	}
 	c.setStall(g, &s)
 	err := g.Machine.Continue(ctx)
 	h.Log.Debug("tried to resume a guest after a disk error", "cluster", c.Name, "guest", g.Spec.Name, "error", err)
+}
+
+// flushFails reports whether QEMU answers a flush of the guest's disks with an error. After one failed
+// fdatasync(2), the kernel may have dropped the guest's data, so QEMU fails every later flush of that file
+// (page_cache_inconsistent in block/file-posix.c).
+func flushFails(ctx context.Context, g *Guest) bool {
+	ctx, cancel := context.WithTimeout(ctx, StatusBudget/2) // leaves time to resume the guest
+	defer cancel()
+	err := g.Machine.FlushAside(ctx)
+	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EIO)
 }
 
 // stallOf returns the stall of a guest, or nil.

@@ -23,6 +23,8 @@ func (fullDisk) DiskErrors(context.Context) ([]vmm.DiskError, error) {
 	return []vmm.DiskError{{Disk: "root", NoSpace: true}}, nil
 }
 
+func (fullDisk) FlushAside(context.Context) error { return nil }
+
 // TestStall_RetriesBackOff checks that attempts to resume a guest become rarer while its disk is
 // full.
 func TestStall_RetriesBackOff(t *testing.T) {

@@ -177,6 +177,9 @@ func (m *Machine) FlushDisks(ctx context.Context) error {
 	return nil
 }
 
+// FlushAside is like FlushDisks, but may be called at any time, and needs no EndFlushes.
+func (m *Machine) FlushAside(ctx context.Context) error { return m.disks.FlushAside(ctx) }
+
 // EndFlushes removes what FlushDisks has added to the machine. Until then, no disk can be resized.
 // It also returns borrowed disks, and keeps trying in the background if that fails.
 func (m *Machine) EndFlushes(ctx context.Context) error {
