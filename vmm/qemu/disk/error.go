@@ -23,7 +23,8 @@ type blockInfo struct {
 		Bases    int      `json:"backing_file_depth"`
 		Bitmaps  []bitmap `json:"dirty-bitmaps"`
 		Image    struct {
-			Size int64 `json:"virtual-size"`
+			Size      int64      `json:"virtual-size"`
+			Snapshots []struct{} `json:"snapshots"` // internal ones
 		} `json:"image"`
 	} `json:"inserted"`
 }

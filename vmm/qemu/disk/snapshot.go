@@ -64,7 +64,12 @@ type Snapshot struct {
 	driver string // of the disk's node
 	size   int64  // of the disk
 	since  baseline
+	record *record
 	backup *backup // nil if the filter is our own
+
+	// unrecorded is set if the disk must not keep a bitmap. With one, QEMU refuses to load an internal snapshot,
+	// and leaves the guest stopped (bdrv_snapshot_goto in block/snapshot.c).
+	unrecorded bool
 
 	tried  bool // the device may use the filter
 	fixed  bool // it does, since an instant at which the guest was stopped
@@ -102,7 +107,7 @@ func (d *Disks) Snapshot(ctx context.Context, disk string, scratch *os.File, lim
 	}
 	d.snapshots++
 	s := &Snapshot{
-		disks: d, id: snapshotPrefix + strconv.Itoa(d.snapshots), since: r.kept,
+		disks: d, id: snapshotPrefix + strconv.Itoa(d.snapshots), since: r.kept, record: r,
 		idle: make(chan *nbd.Client, readers), closed: make(chan struct{}),
 	}
 	if err := s.prepare(ctx, disk, scratch, limit); err != nil {
@@ -210,7 +215,8 @@ func (s *Snapshot) find(ctx context.Context, disk string) (none blockInfo, err e
 		}
 		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0 && !s.disks.Others
 		s.driver, s.size, s.since = b.Inserted.Driver, b.Inserted.Image.Size, s.since.verify(b)
-		s.disks.records[disk].kept = s.since // a loss is final, even if this snapshot is not kept
+		s.unrecorded = s.disks.Others && len(b.Inserted.Image.Snapshots) > 0
+		s.record.kept = s.since // a loss is final, even if this snapshot is not kept
 		return b, nil
 	}
 	return none, fmt.Errorf("%w: the machine has no such disk", vmm.ErrUnsupported)
@@ -450,7 +456,12 @@ func (s *Snapshot) Close(ctx context.Context) error {
 		return err
 	}
 	defer d.changing.Release(1)
-	err := d.remove(ctx, func(id, part string) bool { return id == s.id && part != written })
+	unwanted := func(id, part string) bool { return id == s.id && part != written }
+	if s.unrecorded && s.record.newest == s {
+		s.record.disturbed = "it has an internal snapshot, which its owner could not load while writes are recorded"
+		unwanted = func(id, _ string) bool { return id == s.id || id == s.since.id }
+	}
+	err := d.remove(ctx, unwanted)
 	if err = unlessGone(err); err == nil {
 		s.endBackup()
 	}
