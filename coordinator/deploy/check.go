@@ -23,6 +23,9 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 	}
 	return d.onEachNode(inc, nodes, StepCheck, func(n Node, client api.NodeClient) error {
 		p, checked := byNode[n.Name], false
+		if err := p.checkAgent(); err != nil {
+			return err
+		}
 		req := &api.CheckGuestsRequest{Create: requestFor(inc, p, peersOf(n, parts)), ReadData: readData}
 		err := nodeconn.Follow(ctx, d.cfg.Create, func(ctx context.Context) (grpc.ServerStreamingClient[api.CheckGuestsUpdate], error) {
 			return client.CheckGuests(ctx, req)
@@ -35,4 +38,15 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 		}
 		return err
 	})
+}
+
+// checkAgent refuses an agent that would take the image of a guest that has powered off for a damaged one.
+func (p Part) checkAgent() error {
+	for _, image := range p.Images {
+		if image.GetPoweredOff() && !p.Node.LeavesOff {
+			return fault.New(fault.Mismatch, "guest %s had powered off, which this agent is too old to restore; "+
+				"upgrade it, or place the guest elsewhere with --on", image.GetGuest())
+		}
+	}
+	return nil
 }

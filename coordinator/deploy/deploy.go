@@ -43,6 +43,7 @@ type Node struct {
 	Address       string // of its Node service
 	FabricAddress string // of its fabric listener
 	TakesDigest   bool   // it has api.FeatureMembersDigest
+	LeavesOff     bool   // it has api.FeaturePoweredOff
 }
 
 // NodeOf returns the addresses of a registered node.
@@ -50,6 +51,7 @@ func NodeOf(info *api.NodeInfo) Node {
 	return Node{
 		Name: info.GetName(), Address: info.GetAddress(), FabricAddress: info.GetFabricAddress(),
 		TakesDigest: slices.Contains(info.GetFeatures(), api.FeatureMembersDigest),
+		LeavesOff:   slices.Contains(info.GetFeatures(), api.FeaturePoweredOff),
 	}
 }
 
@@ -161,6 +163,9 @@ func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, pr
 func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers []*api.Peer, shared *sharing.Check, progress func(*api.Event)) (made Made, err error) {
 	client, err := d.cfg.Nodes.Client(p.Node.Name, p.Node.Address)
 	if err != nil {
+		return made, err
+	}
+	if err := p.checkAgent(); err != nil {
 		return made, err
 	}
 	req := requestFor(inc, p, peers)

@@ -60,6 +60,10 @@ func standingOf(s inventory.Nodes, c store.Cluster, epoch uint64) (now standing,
 				at = allRun
 			case api.GuestState_GUEST_STATE_PAUSED:
 				at = allMade
+			case api.GuestState_GUEST_STATE_DEAD:
+				if g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF { // it needs no release
+					at = allRun
+				}
 			}
 		}
 		now = min(now, at)

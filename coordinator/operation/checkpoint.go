@@ -38,6 +38,7 @@ type checkpoint struct {
 	spec     *spec.Spec
 	options  round.Options
 	members  []deploy.Node
+	off      int  // guests that are known to have powered off
 	full     bool // it reads everything, as far as the coordinator knows
 	estimate store.Estimate
 
@@ -117,9 +118,14 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if c.options, err = optionsOf(c.req, c.spec); err != nil {
 		return err
 	}
-	if c.members, err = c.membersOf(ctx, c.cluster); err != nil {
+	infos, err := c.Nodes.AwaitNamed(ctx, c.cluster.AssignedNodes())
+	if err != nil {
+		return fmt.Errorf("list nodes: %w", err)
+	}
+	if c.members, err = membersOf(c.cluster, infos); err != nil {
 		return err
 	}
+	c.off = status.KnownOff(c.cluster, infos)
 	c.full = schedule.ReadsAll(c.cluster) || c.options.Full || c.options.Audit || c.options.Mode == round.ModeStop
 	c.estimate = schedule.Cost(c.cluster, c.spec, c.full)
 	return c.checkTime()
@@ -174,6 +180,35 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 		c.Logger.Info("a repeated request is answered with its checkpoint", "checkpoint", c.first.GetId(), "request", c.req.GetRequestId())
 		return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: c.first}}, nil
 	}
+	for {
+		result, err := c.take(ctx)
+		if err == nil || !c.spoiltByPowerOff(ctx) {
+			return result, err
+		}
+		c.Logger.Info("a guest has powered off during a checkpoint; taking it again", "cluster", c.cluster.Name, "error", err)
+	}
+}
+
+// spoiltByPowerOff reports whether a round that has failed is over, and another guest has powered off since it
+// was planned. That may have been the last chance for a checkpoint, for example at the time limit of a job.
+func (c *checkpoint) spoiltByPowerOff(ctx context.Context) bool {
+	if len(c.cluster.Assignments) < 2 || ctx.Err() != nil {
+		return false
+	}
+	if _, runs, err := c.lookUp(ctx, c.cluster.Name); runs || err != nil {
+		return false
+	}
+	off, err := c.Status.PoweredOff(ctx, c.cluster.Name)
+	if err != nil || off <= c.off {
+		return false
+	}
+	c.off = off
+	earlier, err := c.earlier(ctx) // the round may have been committed after all
+	return err == nil && earlier == nil
+}
+
+// take takes the checkpoint in a round of its own.
+func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	name := c.cluster.Name
 	if err := c.records.SettleBefore(ctx, name); err != nil {
 		return nil, err
@@ -274,14 +309,9 @@ func (r *Runner) CancelCheckpoint(cluster string) error {
 
 // membersOf returns the nodes with guests of the cluster. It refuses a node whose lease has
 // expired, because the round could only wait for it.
-func (r *Runner) membersOf(ctx context.Context, c store.Cluster) ([]deploy.Node, error) {
-	names := c.AssignedNodes()
-	infos, err := r.Nodes.AwaitNamed(ctx, names)
-	if err != nil {
-		return nil, fmt.Errorf("list nodes: %w", err)
-	}
+func membersOf(c store.Cluster, infos []*api.NodeInfo) ([]deploy.Node, error) {
 	var members []deploy.Node
-	for _, name := range names {
+	for _, name := range c.AssignedNodes() {
 		i, found := slices.BinarySearchFunc(infos, name, func(n *api.NodeInfo, name string) int { return strings.Compare(n.GetName(), name) })
 		switch {
 		case !found:

@@ -96,7 +96,9 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 			m.Stats.RawBytes += report.GetRawBytes()
 			m.Stats.NonZeroBytes += report.GetNonZeroBytes()
 			sum.FramesRecorded += report.GetFramesRecorded()
-			stops = append(stops, report.GetStoppedUnixNs())
+			if !g.GetPoweredOff() {
+				stops = append(stops, report.GetStoppedUnixNs())
+			}
 			guest, err := guestOf(image.GetNode(), g, report)
 			if err != nil {
 				return nil, fmt.Errorf("guest %s: %w", g.GetGuest(), err)
@@ -161,7 +163,7 @@ func sortedSet(s []string) []string {
 }
 
 func guestOf(node string, g *api.GuestImage, report *api.GuestReport) (manifest.Guest, error) {
-	out := manifest.Guest{Name: g.GetGuest(), Node: node, Machine: g.GetMachine()}
+	out := manifest.Guest{Name: g.GetGuest(), Node: node, Machine: g.GetMachine(), PoweredOff: g.GetPoweredOff()}
 	for _, o := range g.GetObjects() {
 		id, err := idOf(o)
 		if err != nil {
@@ -212,7 +214,7 @@ func CheckImage(image *api.NodeImage, guests []string) error {
 			errs = append(errs, fmt.Errorf("guest %s: report missing", name))
 			continue
 		}
-		if len(g.GetObjects()) == 0 {
+		if len(g.GetObjects()) == 0 && !g.GetPoweredOff() {
 			errs = append(errs, fmt.Errorf("guest %s: no objects", name))
 		}
 		for _, f := range g.GetFiles() {
@@ -225,7 +227,7 @@ func CheckImage(image *api.NodeImage, guests []string) error {
 				errs = append(errs, fmt.Errorf("guest %s: base image of disk %s missing", name, d.GetName()))
 			}
 		}
-		if !json.Valid(g.GetMachine()) {
+		if !json.Valid(g.GetMachine()) && !g.GetPoweredOff() {
 			errs = append(errs, fmt.Errorf("guest %s: machine description is not valid JSON", name))
 		}
 		for _, o := range g.GetObjects() {
@@ -264,7 +266,7 @@ func Contents(m *manifest.Manifest, kinds ...manifest.Kind) []manifest.Object {
 
 // Image returns what a node needs to restore a guest.
 func Image(g manifest.Guest) *api.GuestImage {
-	image := &api.GuestImage{Guest: g.Name, Machine: g.Machine}
+	image := &api.GuestImage{Guest: g.Name, Machine: g.Machine, PoweredOff: g.PoweredOff}
 	for _, o := range g.Objects {
 		image.Objects = append(image.Objects, &api.ImageObject{
 			Kind: string(o.Kind), Name: o.Name, Id: slices.Clone(o.ID[:]), SizeBytes: o.SizeBytes, Count: o.Count,

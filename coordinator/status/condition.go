@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,7 +21,9 @@ func condition(guests []*api.GuestStatus, answered map[string]*api.NodeInfo) (ap
 		switch g.GetState() {
 		case api.GuestState_GUEST_STATE_DEAD, api.GuestState_GUEST_STATE_ABSENT:
 			ended = append(ended, endingOf(g))
-			state = api.ClusterState_CLUSTER_STATE_DEGRADED
+			if !poweredOff(g) {
+				state = api.ClusterState_CLUSTER_STATE_DEGRADED
+			}
 		case api.GuestState_GUEST_STATE_UNKNOWN:
 			if answered[g.GetNode()] == nil {
 				others = append(others, fmt.Sprintf("guest %s: node %s does not answer", g.GetName(), g.GetNode()))
@@ -61,24 +64,28 @@ func endingOf(g *api.GuestStatus) string {
 	}
 }
 
-// RefuseEnded returns an error if a guest of the cluster is known to have ended. It relies
-// on the latest registrations of the nodes, because agents register at once when a guest
-// ends.
+// RefuseEnded returns an error if a guest of the cluster is known to have ended, unless it has
+// powered off and others still run. It relies on the latest registrations of the nodes, because
+// agents register at once when a guest ends.
 func (r *Reader) RefuseEnded(ctx context.Context, c store.Cluster) error {
 	infos, err := r.cfg.Store.NodesNamed(ctx, c.AssignedNodes())
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
 	var ended []string
+	savable := 0 // of those
 	for _, info := range infos {
 		for _, g := range info.GetGuests() {
 			current := c.Since == 0 || g.GetEpoch() == c.Since
 			if g.GetCluster() == c.Name && g.GetState() == api.GuestState_GUEST_STATE_DEAD && current && c.Assignments[g.GetName()] == g.GetNode() {
 				ended = append(ended, endingOf(g))
+				if poweredOff(g) && slices.Contains(info.GetFeatures(), api.FeaturePoweredOff) {
+					savable++
+				}
 			}
 		}
 	}
-	if len(ended) == 0 {
+	if len(ended) == 0 || len(ended) == savable && savable < len(c.Assignments) {
 		return nil
 	}
 	return fault.New(fault.Invalid, "%s; %s", strings.Join(ended, "; "), r.WayForward(ctx, c.Name))

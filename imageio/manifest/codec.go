@@ -18,24 +18,27 @@ const MaxBodyBytes = 64 << 20
 const maxTombstoneBody = 16 << 10
 
 // newestVersion is the newest version of manifests.
-const newestVersion = 3
+const newestVersion = 4
 
 // manifestKind returns the record of a manifest of the given version. The versions differ only in
-// the kinds of images that they may list.
+// the kinds of images and guests that they may list.
 func manifestKind(version uint32) frame.Kind {
 	return frame.Kind{Name: "manifest", Magic: [8]byte{'F', 'M', 'M', 'A', 'N', 'I', 'F', 'S'}, Version: version, MaxBody: MaxBodyBytes}
 }
 
-// version returns the first version whose readers know all images of m.
+// version returns the first version whose readers know all images and guests of m.
 func (m *Manifest) version() uint32 {
 	version := uint32(1)
 	for _, g := range m.Guests {
+		if g.PoweredOff {
+			return 4
+		}
 		for _, o := range g.Objects {
 			switch o.Kind {
 			case KindDiskBase:
-				return 3
+				version = 3
 			case KindDiskData, KindDiskMap:
-				version = 2
+				version = max(version, 2)
 			}
 		}
 	}

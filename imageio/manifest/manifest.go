@@ -37,6 +37,10 @@ type Guest struct {
 	Objects []Object        `json:"objects"`
 	Report  json.RawMessage `json:"report,omitempty"` // opaque here
 
+	// PoweredOff says that the guest had powered itself off. It has only images of disks,
+	// and a restart leaves it off.
+	PoweredOff bool `json:"powered_off,omitempty"`
+
 	// ExcludedMemory is memory that the guest has excluded from checkpoints: the image
 	// has zeros there. The JSON name is that of older manifests.
 	ExcludedMemory []Range `json:"confidential,omitempty"`

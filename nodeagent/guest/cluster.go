@@ -92,12 +92,13 @@ func (c *Cluster) All() []*Guest { return c.list(func(guestState) bool { return 
 // Guests returns the complete guests, sorted by name.
 func (c *Cluster) Guests() []*Guest { return c.list(guestState.isComplete) }
 
-// Leftovers returns the guests that are being created and the lost ones, sorted by name.
+// Leftovers returns the guests that are being created and those that the agent can only destroy,
+// sorted by name.
 func (c *Cluster) Leftovers() []*Guest {
-	return c.list(func(s guestState) bool { return !s.isComplete() })
+	return c.list(func(s guestState) bool { return !s.isResident() })
 }
 
-// Lost returns the guests that the agent can only destroy, sorted by name.
+// Lost returns the guests that have lost their machine, sorted by name.
 func (c *Cluster) Lost() []*Guest { return c.list(guestState.isLost) }
 
 func (c *Cluster) list(wanted func(guestState) bool) (guests []*Guest) {
@@ -133,7 +134,7 @@ func (c *Cluster) Complete(g *Guest) {
 func (c *Cluster) SetAside(g *Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g.state == ended || g.state == dead {
+	if g.state == ended || g.state == dead || g.state == finished {
 		c.move(g, dead)
 	} else {
 		c.move(g, lost)

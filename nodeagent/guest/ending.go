@@ -55,7 +55,14 @@ func (g *Guest) Unwatch() {
 // noteEnd logs and journals that a guest has ended by itself, and notifies the coordinator.
 func (h *Host) noteEnd(c *Cluster, g *Guest, e journal.Ending) {
 	log := h.Log.With("cluster", c.Name, "guest", g.Spec.Name)
-	log.Error("guest has ended", "reason", e.Why, "epoch", g.Epoch)
+	if e.Kind != api.GuestEnding_GUEST_ENDING_POWERED_OFF {
+		log.Error("guest has ended", "reason", e.Why, "epoch", g.Epoch)
+	} else if err := g.SyncOverlays(false); err != nil { // a finished guest outlasts a crash of its node
+		log.Error("guest has powered off, but its disks cannot be flushed", "error", err, "epoch", g.Epoch)
+		e.Why, e.Kind = e.Why+", but its disks could not be flushed", api.GuestEnding_GUEST_ENDING_UNSPECIFIED
+	} else {
+		log.Info("guest has ended", "reason", e.Why, "epoch", g.Epoch)
+	}
 	if err := h.Journal.UpdateGuest(c.Name, g.Spec.Name, func(rec *journal.Guest) { rec.Ending = &e }); err != nil {
 		log.Error("cannot journal the end of the guest", "error", err)
 	}
@@ -63,13 +70,19 @@ func (h *Host) noteEnd(c *Cluster, g *Guest, e journal.Ending) {
 	h.Tell()
 }
 
-// EndedMeanwhile makes g a lost guest because the agent found it dead when it started. cause is the
-// error of the search for its process.
+// EndedMeanwhile makes g a lost or finished guest because the agent found it dead when it started.
+// cause is the error of the search for its process.
 func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause error) {
 	log := h.Log.With("cluster", rec.Cluster, "guest", rec.Name)
-	if rec.Ending != nil {
+	switch {
+	case rec.Ending != nil:
 		c.setEnding(g, rec.Ending)
-	} else {
+	case g.Process.PoweredOff():
+		h.noteEnd(c, g, journal.Ending{
+			Why:  "it powered itself off while no agent was running, noticed at " + clock(time.Now()),
+			Kind: api.GuestEnding_GUEST_ENDING_POWERED_OFF,
+		})
+	default:
 		log.Debug("process of the guest not found", "error", cause)
 		h.noteEnd(c, g, journal.Ending{Why: "it ended while no agent was running, noticed at " + clock(time.Now())})
 	}
@@ -79,13 +92,21 @@ func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause err
 	}
 }
 
-// setEnding records that a guest has ended by itself. A complete guest stays complete.
+// setEnding records that a guest has ended by itself. A complete guest stays complete, unless it
+// is finished.
 func (c *Cluster) setEnding(g *Guest, e *journal.Ending) {
+	machine := g.Process
+	if g.Machine != nil {
+		machine = g.Machine.State()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g.state.isComplete() {
+	switch {
+	case finishes(e, machine):
+		c.move(g, finished)
+	case g.state.isComplete():
 		c.move(g, ended)
-	} else {
+	default:
 		c.move(g, dead)
 	}
 	g.ending = e
@@ -114,14 +135,17 @@ func (c *Cluster) AwaitEnding(ctx context.Context, g *Guest) (*journal.Ending, e
 	return c.Ending(g), nil
 }
 
-// RefuseEnded returns an error that names the guests that have ended by themselves, if there are
-// any.
+// RefuseEnded returns an error that names the guests that have ended by themselves and are not
+// finished, if there are any.
 func (c *Cluster) RefuseEnded(node string) error {
 	var texts []string
-	for _, g := range c.All() {
-		if e := c.Ending(g); e != nil {
-			texts = append(texts, fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(e)))
+	for _, g := range c.list(func(s guestState) bool { return s == ended || s == dead }) {
+		e := c.Ending(g)
+		text := fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(e))
+		if g.Adopted() && e.Kind == api.GuestEnding_GUEST_ENDING_POWERED_OFF {
+			text += ", and its disks cannot be read without its QEMU; adopt the other guests as a cluster of their own"
 		}
+		texts = append(texts, text)
 	}
 	if len(texts) == 0 {
 		return nil

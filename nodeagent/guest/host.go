@@ -63,12 +63,12 @@ func (h *Host) Cluster(name string) *Cluster {
 	return h.clusters[name]
 }
 
-// Find returns a complete guest.
+// Find returns a complete guest, or one that has finished since this agent has had it.
 func (h *Host) Find(cluster, name string) (*Guest, error) {
 	if c := h.Cluster(cluster); c != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if g, ok := c.guests[name]; ok && g.state.isComplete() {
+		if g, ok := c.guests[name]; ok && g.state.isResident() && g.Machine != nil {
 			return g, nil
 		}
 	}

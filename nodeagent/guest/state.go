@@ -16,6 +16,7 @@ const (
 	ended                      // complete, but it has ended by itself
 	lost                       // out of reach or partly destroyed; it may still run
 	dead                       // lost, and it has ended by itself
+	finished                   // it has powered off, and only its disks are left; see finishes
 )
 
 // guestStates has the name of each state and the states that may follow it. A guest that Recover
@@ -24,13 +25,14 @@ var guestStates = [...]struct {
 	name string
 	next []guestState
 }{
-	unlisted: {"unlisted", []guestState{creating, healthy, lost, dead}},
-	creating: {"creating", []guestState{healthy, lost}},
-	healthy:  {"healthy", []guestState{stalled, ended, lost}},
-	stalled:  {"stalled", []guestState{stalled, healthy, ended, lost}},
+	unlisted: {"unlisted", []guestState{creating, healthy, lost, dead, finished}},
+	creating: {"creating", []guestState{healthy, lost, finished}},
+	healthy:  {"healthy", []guestState{stalled, ended, lost, finished}},
+	stalled:  {"stalled", []guestState{stalled, healthy, ended, lost, finished}},
 	ended:    {"ended", []guestState{dead}},
 	lost:     {"lost", []guestState{lost, unlisted}},
 	dead:     {"dead", []guestState{dead, unlisted}},
+	finished: {"finished", []guestState{dead}},
 }
 
 // String returns the name of the state.
@@ -57,8 +59,11 @@ func (c *Cluster) move(g *Guest, to guestState) {
 // isComplete reports whether the guest has a Machine that everybody may use.
 func (s guestState) isComplete() bool { return s == healthy || s == stalled || s == ended }
 
-// isLost reports whether the agent can only destroy the guest.
-func (s guestState) isLost() bool { return s == lost || s == dead }
+// isResident reports whether checkpoints of the cluster need the guest.
+func (s guestState) isResident() bool { return s.isComplete() || s == finished }
+
+// isLost reports whether the guest has lost its machine.
+func (s guestState) isLost() bool { return s == lost || s == dead || s == finished }
 
 // clusterState says whether this agent has let a cluster's guests run, and whether the cluster has a
 // member in rounds. A new cluster becomes active by way of created, a recovered one by way of

@@ -97,7 +97,11 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	for _, b := range builders {
 		b.reader, b.packs, b.loading = reader, req.Packs, loading
 		g.Go(func() error {
-			if err := b.make(gctx); err != nil {
+			build := b.make
+			if b.image.GetPoweredOff() {
+				build = b.makeFinished
+			}
+			if err := build(gctx); err != nil {
 				return fmt.Errorf("create guest %s: %w", b.guest.Spec.Name, err)
 			}
 			return nil
@@ -114,6 +118,9 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 			return err
 		}
 	}
+	if len(c.Guests()) == 0 { // all are finished, so a coordinator cannot see whether its release has arrived
+		return k.release(ctx, c)
+	}
 	return nil
 }
 
@@ -122,7 +129,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 //
 // Preconditions: the caller has the cluster's turn.
 func missingGuests(c *guest.Cluster, req *api.CreateGuestsRequest, updates *reporter) ([]int, error) {
-	rec, guests := c.Record(), c.Guests()
+	rec, guests := c.Record(), c.Residents()
 	if len(guests) > 0 && rec.Epoch != req.Epoch {
 		return nil, fault.New(fault.Exists, "cluster %s already has guests of epoch %d", c.Name, rec.Epoch)
 	}
@@ -148,6 +155,9 @@ func missingGuests(c *guest.Cluster, req *api.CreateGuestsRequest, updates *repo
 // createdUpdate returns the update that reports a guest as ready for its release. It is the same if
 // the coordinator repeats the request.
 func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
+	if g.Machine == nil { // it is finished
+		return &api.CreateGuestsUpdate{Guest: g.Spec.Name, Created: true}
+	}
 	return &api.CreateGuestsUpdate{
 		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected,
 		FirmwareReplaced: g.Lacked.Replaced, MemoryMissing: g.Lacked.Missing,

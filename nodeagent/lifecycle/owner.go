@@ -52,6 +52,9 @@ func (launched) checkLazy(*api.GuestSpec) error { return nil }
 
 func (launched) check(ctx context.Context, c *guestCheck) error {
 	c.space.addGuest(c.spec)
+	if c.image.GetPoweredOff() {
+		return c.disks(ctx)
+	}
 	errs := []error{c.bootFiles(ctx), c.disks(ctx), c.keeper.checkHugePages(c.spec)}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
@@ -87,6 +90,9 @@ func (adopted) checkLazy(spec *api.GuestSpec) error {
 }
 
 func (o adopted) check(ctx context.Context, c *guestCheck) error {
+	if c.image.GetPoweredOff() {
+		return nil // it needs no QEMU
+	}
 	if err := c.keeper.Files.CheckSocket(ctx, c.spec.Adopt); err != nil {
 		return err
 	}

@@ -83,7 +83,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 		if err := k.Wire.LeaveCluster(c); err != nil {
 			return err
 		}
-		if len(c.Guests()) > 0 {
+		if len(c.Residents()) > 0 {
 			if err := k.Wire.ConnectCluster(c); err != nil {
 				return err
 			}
@@ -144,6 +144,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 		if err := k.Wire.Plane.Leave(rec.Cluster, rec.Name); err != nil {
 			log.Error("cannot remove a dead guest from the data plane", "error", err)
 		}
+		g.Bases.Load(rec.Bases)
 		k.Host.EndedMeanwhile(c, g, rec, err)
 	default:
 		log.Error("guest cannot be reached", "error", err, "may-be-quiesced", rec.Quiesced)

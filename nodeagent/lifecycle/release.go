@@ -33,8 +33,7 @@ func (k *Keeper) Release(ctx context.Context, req *api.ReleaseGuestsRequest) err
 		return err
 	}
 	defer leave()
-	guests := c.Guests()
-	if len(guests) == 0 {
+	if len(c.Residents()) == 0 {
 		return fault.New(fault.NotFound, "cluster %s has no guests on node %s", c.Name, k.Host.Node)
 	}
 	// Before the release is journalled, because Rewire injects recorded frames only into clusters
@@ -45,6 +44,13 @@ func (k *Keeper) Release(ctx context.Context, req *api.ReleaseGuestsRequest) err
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeRelease); err != nil {
 		return err
 	}
+	return k.release(ctx, c)
+}
+
+// release journals the release of a cluster and lets its guests run.
+//
+// Preconditions: the caller has the cluster's turn.
+func (k *Keeper) release(ctx context.Context, c *guest.Cluster) error {
 	// If this agent dies below, the next one finds the release in the journal and resumes all
 	// guests.
 	if err := c.Update(func(rec *journal.Cluster) { rec.Released = true }); err != nil {
@@ -70,7 +76,7 @@ func (k *Keeper) StepClocks(ctx context.Context, req *api.StepClocksRequest) (*a
 	defer leave()
 	guests := c.Guests()
 	switch {
-	case len(guests) == 0:
+	case len(c.Residents()) == 0:
 		return nil, fault.New(fault.NotFound, "cluster %s has no guests on node %s", c.Name, k.Host.Node)
 	case c.Record().Released: // a repeated call; released guests set their own clocks
 		return &api.StepClocksReply{}, nil
@@ -144,7 +150,7 @@ func (k *Keeper) FinishReleases(ctx context.Context) {
 	_ = wait.Until(ctx, releaseRetry, func() (bool, error) {
 		left := false
 		for _, c := range k.Host.Clusters() {
-			if !c.Record().Released || c.Running() || len(c.Guests()) == 0 {
+			if !c.Record().Released || c.Running() || len(c.Residents()) == 0 {
 				continue
 			}
 			if err := k.finishRelease(ctx, c); err != nil {

@@ -12,6 +12,9 @@ import (
 // beginCut starts the cut in the data plane. When the markers of all other members have arrived, it
 // calls marker for each member. It calls broken if they cannot arrive any more.
 func (s *session) beginCut(others []string, marker func(node string), broken func(error)) error {
+	if err := s.setFinishedAside(); err != nil {
+		return err
+	}
 	if err := s.node.Wire.Plane.BeginCut(s.cluster.Name, s.epoch, others, s.options.CutBudget()); err != nil {
 		return wire.Fault(err)
 	}

@@ -92,7 +92,7 @@ func (n *Node) Recover() error {
 		return err
 	}
 	for _, c := range n.Host.Clusters() {
-		if len(c.Guests()) == 0 {
+		if len(c.Residents()) == 0 {
 			continue
 		}
 		if err := n.Start(c, records[c.Name]); err != nil {

@@ -61,6 +61,13 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		image.Guests = append(image.Guests, gi)
 		image.Reports = append(image.Reports, g.report)
 	}
+	for _, g := range s.finished {
+		gi, err := s.persistFinished(ctx, g, meter)
+		if err != nil {
+			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
+		}
+		image.Guests, image.Reports = append(image.Guests, gi), append(image.Reports, g.report)
+	}
 	result, err := s.writer.Finish(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("persist: make packs durable: %w", err)

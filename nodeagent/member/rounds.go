@@ -207,7 +207,10 @@ func (r *Rounds) failed(e round.Epoch, step round.Step, err error) {
 
 // lostGuest reports whether the process of a guest has ended. err may say so a moment before the kernel does.
 func (r *Rounds) lostGuest(err error) bool {
-	for _, g := range r.cluster.Guests() {
+	for _, g := range r.cluster.Residents() {
+		if g.Machine == nil {
+			continue // it had finished before this agent had it
+		}
 		select {
 		case <-g.Machine.Exited():
 			return true

@@ -41,6 +41,8 @@ type session struct {
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
+	finished []*guestCut // guests that have powered off; only persist deals with them
+
 	referred []basefile.Known // base images to which writer may refer
 	disks    *overlap.Sample  // see worker
 }

@@ -233,13 +233,16 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 	r := w.rounds
 	r.done.Store(0)
 	r.total.Store(0)
+	for _, g := range s.finished {
+		w.chooseOverlays(g)
+	}
 	image, err := s.persist(ctx, func(done, total uint64) {
 		r.done.Store(done)
 		r.total.Store(total)
 	})
 	if err != nil {
 		// The baseline may be missing in the repository, so the next checkpoint reads everything.
-		for _, g := range s.guests {
+		for _, g := range slices.Concat(s.guests, s.finished) {
 			for _, v := range g.volumes {
 				*v.base = baseline{failed: true}
 			}
@@ -250,7 +253,7 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 	if err != nil {
 		return fmt.Errorf("encode image: %w", err)
 	}
-	for _, g := range s.guests {
+	for _, g := range slices.Concat(s.guests, s.finished) {
 		w.pending = append(w.pending, g.volumes...)
 	}
 	// Free the round's memory now, because its outcome may take long to arrive.

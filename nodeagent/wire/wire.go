@@ -53,7 +53,7 @@ const (
 // guestsEnd it always ends the data plane, because the caller has ended all guests.
 func (w *Wire) Close(ctx context.Context, guestsEnd bool) error {
 	for _, c := range w.Host.Clusters() {
-		if len(c.Guests()) > 0 && !guestsEnd {
+		if len(c.Residents()) > 0 && !guestsEnd {
 			w.Process.Close()
 			return nil
 		}
@@ -144,7 +144,7 @@ func (w *Wire) rewireInTurn(ctx context.Context, c *guest.Cluster) error {
 // Preconditions: the caller has the cluster's turn.
 func (w *Wire) Rewire(c *guest.Cluster) error {
 	incarnation := w.Plane.Incarnation()
-	if c.Wired == incarnation || len(c.Guests()) == 0 {
+	if c.Wired == incarnation || len(c.Residents()) == 0 {
 		return nil
 	}
 	if incarnation == "" {
@@ -203,7 +203,7 @@ func (w *Wire) JoinCluster(c *guest.Cluster, epoch uint64) error {
 
 // LeaveCluster removes a cluster from the data plane, unless it still has guests on this node.
 func (w *Wire) LeaveCluster(c *guest.Cluster) error {
-	if len(c.Guests()) > 0 {
+	if len(c.Residents()) > 0 {
 		return nil
 	}
 	return ignoreClosed(w.Plane.RemoveCluster(c.Name))

@@ -6,11 +6,18 @@ const (
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
+	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
-	return []string{FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest, FeatureTopology, FeatureWatchdogDevice}
+	return []string{
+		FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest,
+		FeaturePoweredOff, FeatureTopology, FeatureWatchdogDevice,
+	}
 }
+
+// ModePoweredOff is GuestReport.Mode of a guest that had powered off before the checkpoint.
+const ModePoweredOff = "powered-off"

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+
+	"fermata/vmm/qemu/monitor"
 )
 
 // Descriptor numbers of the monitors' listeners in QEMU; see firstNICFile.
@@ -27,7 +29,7 @@ func (c Config) arguments() []string {
 	args := []string{
 		"-name", c.Name,
 		"-no-user-config", "-nodefaults", "-display", "none", "-vga", "none",
-		"-msg", "timestamp=on",
+		"-msg", "timestamp=on", "-trace", "enable=" + monitor.ShutdownTrace,
 		"-S",
 		"-accel", c.accelArgument(),
 		"-machine", c.Machine + c.machineMemory() + ",vmport=off,dump-guest-core=off",

@@ -3,8 +3,6 @@ package monitor
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"os"
 	"strings"
 	"time"
 
@@ -93,8 +91,12 @@ func (m *Monitor) reportedEnding() (why string, kind vmm.Ending) {
 		}
 	}
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.ending, m.kind
+	why, kind = m.ending, m.kind
+	m.mu.Unlock()
+	if why == "" && LoggedPowerOff(m.log) {
+		return endings["guest-shutdown"], vmm.PoweredOff
+	}
+	return why, kind
 }
 
 // ExitReason returns the reason why the guest has ended, worded to follow its name. It is the
@@ -127,24 +129,7 @@ func (m *Monitor) Ending() vmm.Ending {
 func (m *Monitor) Gone() error { return fmt.Errorf("%w: %s", vmm.ErrGone, m.ExitReason()) }
 
 // Said returns the last messages in QEMU's own log, for an error message.
-func (m *Monitor) Said() string {
-	const most = 2 << 10 // bytes; enough for an error and the messages that led to it
-	f, err := os.Open(m.log)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	if st, err := f.Stat(); err == nil && st.Size() > most {
-		if _, err := f.Seek(-most, io.SeekEnd); err != nil {
-			return ""
-		}
-	}
-	b, err := io.ReadAll(io.LimitReader(f, most))
-	if err != nil {
-		return ""
-	}
-	return LastWords(b)
-}
+func (m *Monitor) Said() string { return LastWords(endOf(m.log)) }
 
 // LastWords joins the last three messages of QEMU's log into one line, because QEMU logs the
 // cause of a problem before its consequences. It omits warnings, of which even a healthy start

@@ -1,0 +1,40 @@
+package status
+
+import (
+	"context"
+
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+)
+
+// poweredOff reports whether a guest has ended in good order.
+func poweredOff(g *api.GuestStatus) bool {
+	return g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
+}
+
+// PoweredOff asks the nodes how many guests of a cluster have powered off. It returns 0 unless all others run.
+func (r *Reader) PoweredOff(ctx context.Context, cluster string) (n int, err error) {
+	c, err := r.Cluster(ctx, cluster)
+	if err != nil || c.GetState() != api.ClusterState_CLUSTER_STATE_RUNNING {
+		return 0, err
+	}
+	for _, g := range c.GetGuests() {
+		if poweredOff(g) {
+			n++
+		}
+	}
+	return n, nil
+}
+
+// KnownOff is how many guests of a cluster have powered off according to the registrations of their nodes.
+func KnownOff(c store.Cluster, nodes []*api.NodeInfo) (n int) {
+	for _, info := range nodes {
+		for _, g := range info.GetGuests() {
+			if g.GetCluster() == c.Name && poweredOff(g) && !inventory.IsSuperseded(c, g) {
+				n++
+			}
+		}
+	}
+	return n
+}

@@ -1,0 +1,119 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"fermata/imageio/extent"
+	"fermata/imageio/repository"
+	"fermata/nodeagent/capture"
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/round"
+	"fermata/vmm/descriptor"
+	"fermata/vmm/qcow2"
+)
+
+// finalOverlay is the kind in the key of a baseline that holds the overlay of a finished guest.
+const finalOverlay = "final overlay"
+
+// setFinishedAside notes the guests that have powered off, in a session that has its other guests. They take no
+// part in the cut, so their cards leave the data plane.
+func (s *session) setFinishedAside() error {
+	for _, g := range s.cluster.Finished() {
+		if slices.ContainsFunc(s.guests, func(cut *guestCut) bool { return cut.Guest == g }) {
+			continue // it has powered off a moment ago, and its cut will fail
+		}
+		if err := s.node.Wire.LeaveGuest(g); err != nil {
+			return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+		}
+		report := &api.GuestReport{Name: g.Spec.Name, Node: s.node.Host.Node, Mode: api.ModePoweredOff}
+		s.finished = append(s.finished, &guestCut{Guest: g, report: report})
+	}
+	return nil
+}
+
+// chooseOverlays gives a finished guest a volume for each of its overlays.
+func (w *worker) chooseOverlays(g *guestCut) {
+	for _, d := range g.Spec.Disks {
+		if d.ReadOnly {
+			continue
+		}
+		g.disks = append(g.disks, guest.Disk{Name: d.Name, Overlay: hostfile.OverlayPath(g.Dir, d.Name)})
+		g.volumes = append(g.volumes, &volume{
+			mode: round.ModeLive, base: w.baseline(g.Spec.Name, finalOverlay, d.Name), instant: capture.Nothing{},
+		})
+	}
+}
+
+// persistFinished stores the disks of a finished guest.
+func (s resumedSession) persistFinished(
+	ctx context.Context, g *guestCut, meter *storage.Meter,
+) (_ *api.GuestImage, err error) {
+	if err := s.node.Lazy.AwaitOverlays(ctx, g.Guest, lazyPatience); err != nil {
+		return nil, err
+	}
+	image := &api.GuestImage{Guest: g.Spec.Name, PoweredOff: true}
+	image.Files, err = s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range g.Spec.Disks {
+		report := &api.DiskReport{Name: d.Name, Image: d.Image, Path: d.Path, ReadOnly: d.ReadOnly}
+		g.report.Disks = append(g.report.Disks, report)
+		i := slices.IndexFunc(g.disks, func(written guest.Disk) bool { return written.Name == d.Name })
+		if i < 0 {
+			continue
+		}
+		if err := s.storeOverlay(ctx, g, g.volumes[i], g.disks[i].Overlay, report, meter); err != nil {
+			return nil, fmt.Errorf("disk %s: %w", d.Name, err)
+		}
+		g.volumes[i].addTo(image, g.report)
+	}
+	return image, s.includeBases(ctx, g, image, meter)
+}
+
+// storeOverlay stores the overlay at path, and completes the report of its disk.
+func (s resumedSession) storeOverlay(
+	ctx context.Context, g *guestCut, v *volume, path string, report *api.DiskReport, meter *storage.Meter,
+) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // we have only read from it
+	header, err := qcow2.Read(f)
+	if err != nil {
+		return err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	data, err := descriptor.Data(f, 0, info.Size())
+	if err != nil {
+		return err
+	}
+	var size int64 // without the hole that a quota leaves at the end
+	for e := range data.All() {
+		size = min(e.End(), info.Size())
+	}
+	report.SizeBytes, report.DataBytes = uint64(header.Size), uint64(data.Bytes())
+	meter.Grow(uint64(size))
+	source := unchanging{repository.SectionOf(f, 0, size, data)}
+	return s.store(ctx, g, v, capture.Object{Kind: storage.KindDisk, Name: report.Name, Source: source},
+		repository.PutOptions{Progress: meter.Object(), Background: s.paced})
+}
+
+// unchanging is a source that only its first checkpoint has to read.
+type unchanging struct{ repository.Source }
+
+// Changed implements repository.Tracked.
+func (unchanging) Changed() extent.Set { return extent.Set{} }
+
+// Urgent implements repository.Tracked.
+func (unchanging) Urgent() (off int64, ok bool) { return 0, false }
