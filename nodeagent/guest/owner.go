@@ -67,8 +67,8 @@ func (g launched) Output() []string { return qemu.OutputPaths(g.Dir) }
 // Size implements Owner.
 func (g launched) Size() (uint64, uint32) { return g.Spec.MemoryBytes, g.Spec.Vcpus }
 
-// StillTrackable implements Owner.
-func (launched) StillTrackable(context.Context) error { return nil }
+// StillTrackable implements Owner. The guest may have started virtual machines of its own.
+func (g launched) StillTrackable(ctx context.Context) error { return g.Machine.Trackable(ctx) }
 
 // BorrowDisks implements Owner.
 func (g launched) BorrowDisks(context.Context) (disks []Disk, err error) {
