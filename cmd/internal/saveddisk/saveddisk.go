@@ -109,6 +109,9 @@ func (o *opener) find(m *manifest.Manifest) (err error) {
 		o.disk.Form = []blockdev.Image{{Format: string(format)}}
 		return err
 	}
+	if o.guest.PoweredOff {
+		return fault.New(fault.NotFound, "%s, because it was adopted and had powered off", lacks)
+	}
 	o.disk.adopted = true
 	var machine qemu.Fingerprint
 	if err := json.Unmarshal(o.guest.Machine, &machine); err != nil {
