@@ -54,7 +54,9 @@ func (r *rig) again(file string) {
 
 // Like RHEL's, this QEMU has none of the upstream machine types.
 func TestProcessor_QEMUWithItsOwnMachineTypes(t *testing.T) {
-	qemutest.Build{Machine: "pc-q35-el9"}.Install(t)
+	build := qemutest.RHEL()
+	build.Machine = "pc-q35-el9"
+	build.Install(t)
 	r := newRig(t, 1)
 	r.start()
 	r.refused(fault.Mismatch, []string{"pc-q35-7.2 (the closest is pc-q35-el9)"},

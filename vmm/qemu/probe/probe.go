@@ -95,7 +95,7 @@ func withUs() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: sysc
 
 // start starts the binary with a stopped machine, and with a monitor on a socket pair.
 // The caller must call end, which kills the process and waits for it. It returns its
-// argument, with QEMU's last messages added to an error.
+// argument, or QEMU's last messages in place of an error.
 //
 // Preconditions: the caller is locked to its thread until end.
 func start(ctx context.Context, path string, machine ...string) (mon *qmp.Client, end func(error) error, err error) {
@@ -118,17 +118,23 @@ func start(ctx context.Context, path string, machine ...string) (mon *qmp.Client
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
-		return nil, nil, fmt.Errorf("%w: %s", err, monitor.LastWords(said.Bytes()))
+		return nil, nil, explain(ctx, err, said.Bytes())
 	}
 	return mon, func(err error) error {
 		mon.Close()
 		cmd.Process.Kill()
 		cmd.Wait()
-		if err != nil && said.Len() > 0 {
-			return fmt.Errorf("%w: %s", err, monitor.LastWords(said.Bytes()))
-		}
-		return err
+		return explain(ctx, err, said.Bytes())
 	}, nil
+}
+
+// explain replaces the error of a connection by what QEMU has said, because a QEMU that refuses its
+// arguments only closes the connection.
+func explain(ctx context.Context, err error, said []byte) error {
+	if words := monitor.LastWords(said); err != nil && words != "" && ctx.Err() == nil {
+		return errors.New(words)
+	}
+	return err
 }
 
 // streamPair returns a connected pair of unix stream sockets.

@@ -37,7 +37,7 @@ func TestTry_BitsHaveTheNamesOfQEMU(t *testing.T) {
 
 func TestTry_QuotesQEMU(t *testing.T) {
 	_, err := installed(t).Try(t.Context(), probe.Machine{Accel: "tcg", Type: "q35", CPU: "qemu64,+avx9"})
-	if err == nil || !strings.Contains(err.Error(), "avx9' not found") {
+	if err == nil || !strings.Contains(err.Error(), "avx9' not found") || strings.Contains(err.Error(), "connection") {
 		t.Errorf("error %v, want QEMU's complaint about the flag", err)
 	}
 }
