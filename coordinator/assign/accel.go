@@ -44,7 +44,8 @@ func unsuitedProcessor(g spec.Guest, node *api.NodeInfo) string {
 	}
 	if has := uint64(p.GetPhysBits()); has != 0 && strings.Contains(g.CPU, "phys-bits=") {
 		if needs := cpumodel.StatedPhysBits(g.CPU); needs > has {
-			return fmt.Sprintf("it needs physical addresses of %d bits, but those of node %s have %d", needs, node.GetName(), has)
+			return fmt.Sprintf("it needs physical addresses of %d bits, but those of node %s have %d",
+				needs, node.GetName(), has)
 		}
 	}
 	return ""

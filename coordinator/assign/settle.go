@@ -122,7 +122,8 @@ func expandCPU(cpu, accel string, nodes []*api.NodeInfo) (string, error) {
 	}
 	all := processors(accel, nodes)
 	if len(all) == 0 {
-		return "", fault.New(fault.Mismatch, "no node reports its processor under %s; upgrade the agents, or name a model", accel)
+		return "", fault.New(fault.Mismatch,
+			"no node reports its processor under %s; upgrade the agents, or name a model", accel)
 	}
 	return cpumodel.Intersect(all).Expand(cpu)
 }

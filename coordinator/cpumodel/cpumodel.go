@@ -183,7 +183,7 @@ const (
 	lowMemory       = 2 << 30    // the part of the memory that lies below 4 GiB
 	highStart       = 4 << 30    // address of the rest
 	pciWindow       = 32 << 30   // follows it, at a multiple of 1 GiB
-	amdHole         = 1012 << 30 // AMD reserves the addresses from here to 1 TiB; memory that would reach them moves behind
+	amdHole         = 1012 << 30 // AMD reserves addresses from here to 1 TiB; memory that would reach them moves up
 )
 
 // PhysBits returns the width of physical addresses that a guest with this much memory needs on any processor.
