@@ -9,10 +9,10 @@ import (
 
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/saveddisk"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/imageio/repository"
-	"fermata/imageio/stats"
 	"fermata/imageio/transfer"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -141,7 +141,8 @@ func newCheckpointsDiffCommand(o *operator) *cobra.Command {
 		Use:   "diff A B",
 		Short: "Show how much changed between two checkpoints",
 		Long: `Show how much of the memory, devices and disks of each guest changed between two
-checkpoints. The command reads only metadata from the repository, not page data.`,
+checkpoints. The command reads only metadata, unless one checkpoint is so old
+that it holds a disk as a qcow2 file.`,
 		Example: "  fermata checkpoints diff demo@7 demo@8",
 		Args:    verb.Names("A", "B"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -162,7 +163,7 @@ checkpoints. The command reads only metadata from the repository, not page data.
 				if err != nil {
 					return err
 				}
-				diffs, err := stats.Diff(ctx, r, ma, mb)
+				diffs, err := saveddisk.Diff(ctx, r, ma, mb)
 				if err != nil {
 					return err
 				}
