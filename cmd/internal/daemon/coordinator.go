@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -23,6 +24,7 @@ import (
 	"fermata/imageio/seal"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 )
 
 // coordinatorConfig converts the configuration file f to the configuration of the coordinator. It
@@ -102,7 +104,7 @@ func externalEtcd(f config.Coordinator) (coordinator.Etcd, error) {
 	}
 	if f.Etcd.PasswordFile != "" {
 		password, err := seal.ReadSecret(f.Etcd.PasswordFile)
-		cfg.Password = strings.TrimRight(string(password), "\r\n")
+		cfg.Password = strings.TrimRight(string(typed.Text(password)), "\r\n")
 		if err == nil && cfg.Password == "" {
 			err = fmt.Errorf("%s is empty", f.Etcd.PasswordFile)
 		}
@@ -135,12 +137,12 @@ func ValidateEtcd(f config.Coordinator) error {
 func etcdTLS(cert, key, ca string) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if cert != "" || key != "" {
-		if _, err := tls.LoadX509KeyPair(cert, key); err != nil {
+		if _, err := loadKeyPair(cert, key); err != nil {
 			return nil, fault.Wrap(fault.Invalid, err, "etcd certificate")
 		}
 		// Read the files for each of the few handshakes, because the certificate may be renewed.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := tls.LoadX509KeyPair(cert, key)
+			pair, err := loadKeyPair(cert, key)
 			return &pair, err
 		}
 	}
@@ -155,6 +157,16 @@ func etcdTLS(cert, key, ca string) (*tls.Config, error) {
 		return nil, fault.Wrap(fault.Invalid, err, "etcd authority %s", ca)
 	}
 	return cfg, nil
+}
+
+// loadKeyPair is tls.LoadX509KeyPair for files as editors save them.
+func loadKeyPair(cert, key string) (tls.Certificate, error) {
+	certPEM, certErr := os.ReadFile(cert)
+	keyPEM, keyErr := os.ReadFile(key)
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(typed.PEM(certPEM), typed.PEM(keyPEM))
 }
 
 // newCoordinatorCommand returns the command that runs a coordinator in the foreground.

@@ -23,6 +23,7 @@ import (
 	"fermata/nodeagent"
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 )
 
 const (
@@ -79,7 +80,7 @@ func (s *site) create(ctx context.Context) (err error) {
 	if s.dir, err = os.MkdirTemp(parent, "doctor"); err != nil {
 		return err
 	}
-	if s.dir, err = filepath.Abs(s.dir); err != nil {
+	if s.dir, err = typed.Abs(s.dir); err != nil {
 		return err
 	}
 	if s.memoryDir, err = os.MkdirTemp(Existing(cmp.Or(s.agent.MemoryDir, shmDir)), "fermata-doctor"); err != nil {

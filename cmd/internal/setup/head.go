@@ -22,6 +22,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/text"
+	"fermata/protocol/typed"
 )
 
 // head describes the head node that "init" is to set up.
@@ -142,7 +143,7 @@ func (h *head) complete(ctx context.Context) (warnings []string, err error) {
 		&h.dir, &h.repository.Dir, &h.repository.Key.File, &h.etcd.ca, &h.etcd.cert, &h.etcd.key, &h.etcd.passwordFile,
 	} {
 		if *path != "" {
-			if *path, err = filepath.Abs(*path); err != nil {
+			if *path, err = typed.Abs(*path); err != nil {
 				return nil, err
 			}
 		}

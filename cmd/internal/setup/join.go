@@ -24,6 +24,7 @@ import (
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 )
 
 func newJoinCommand(env *app.Env) *cobra.Command {
@@ -166,7 +167,7 @@ type joiner struct {
 
 // join writes the files of a bundle to the configuration directory.
 func (j joiner) join(files []file) (_ result, err error) {
-	if j.dir, err = filepath.Abs(j.dir); err != nil {
+	if j.dir, err = typed.Abs(j.dir); err != nil {
 		return result{}, err
 	}
 	agent, err := parseSettings(file{agentYAML, contentOf(files, agentYAML)})
