@@ -45,8 +45,8 @@ func newRepoCreateCommand(o *operator) *cobra.Command {
 		Use:   "create DIRECTORY",
 		Short: "Create an empty repository",
 		Long: `Create an empty repository. Do this once, before you start the coordinators.
-They never create one, because a directory without a repository usually means
-that its file system is not mounted.
+They create one only at their very first start. After that, a directory without
+a repository usually means that its file system is not mounted.
 
 On some file systems, you have to choose the layout of a directory before you
 write files to it. For these, give a command with --stripe-command. Fermata runs
