@@ -36,7 +36,8 @@ func TestAllowedPaths_DefaultSparesTheClustersThatAreOlder(t *testing.T) {
 	for _, allowed := range [][]string{nil, nil, {"/srv"}} { // each is a start of the agent
 		a, err := New(Config{
 			Name: "n1", StateDir: dir, MemoryDir: dir, Repository: repository.Config{Dir: dir}, Plaintext: true,
-			Listen: "127.0.0.1:1", FabricListen: "127.0.0.1:1", AllowedPaths: allowed, MemoryBytes: 1 << 30, CaptureBytes: 1 << 30,
+			Listen: "127.0.0.1:1", FabricListen: "127.0.0.1:1", AllowedPaths: allowed,
+			MemoryBytes: 1 << 30, CaptureBytes: 1 << 30,
 		})
 		must(err)
 		j, err := journal.Open(dir)
@@ -45,7 +46,8 @@ func TestAllowedPaths_DefaultSparesTheClustersThatAreOlder(t *testing.T) {
 		a.exemptClusters(files, j)
 		images := hostfile.NewImages(files, j, func(work func() error) error { return work() })
 		for cluster, denied := range map[string]bool{"old": allowed != nil, "new": true} {
-			must(errors.Join(j.PutCluster(journal.Cluster{Name: cluster}), j.PutGuest(journal.Guest{Cluster: cluster, Name: "g"})))
+			must(j.PutCluster(journal.Cluster{Name: cluster}))
+			must(j.PutGuest(journal.Guest{Cluster: cluster, Name: "g"}))
 			_, err := images.Below(t.Context(), cluster, "g", disks, &hostfile.Bases{})
 			if (err != nil) != denied || denied && fault.ClassOf(err) != fault.Denied {
 				t.Errorf("cluster %s with allowed_paths %v: %v", cluster, allowed, err)

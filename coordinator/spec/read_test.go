@@ -93,7 +93,8 @@ func TestStored_KeepsWhatWasValid(t *testing.T) {
 	if s.Policies.PauseBudget != round.MinPauseBudget || s.Guests[0].Kernel != "/srv/$HOME/k" {
 		t.Errorf("pause budget %s, kernel %s", s.Policies.PauseBudget, s.Guests[0].Kernel)
 	}
-	if notices := spec.Notices("f", []byte(stored)); !strings.Contains(fmt.Sprint(notices), "f:3: pause_budget is raised") {
+	notices := spec.Notices("f", []byte(stored))
+	if !strings.Contains(fmt.Sprint(notices), "f:3: pause_budget is raised") {
 		t.Errorf("notices: %q", notices)
 	}
 }

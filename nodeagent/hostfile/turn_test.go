@@ -39,7 +39,7 @@ func TestDigests_NobodyWaitsForAnotherUsersFiles(t *testing.T) {
 	for i := range 3 * readsPerUser { // three guests for each file
 		others.Go(func() { digest(As(t.Context(), &api.User{Uid: 1}), fmt.Sprint("huge", i/3)) })
 	}
-	waittest.Until(t, time.Minute, "the first user has all its places", func() bool { return begun.Load() == readsPerUser })
+	waittest.Until(t, time.Minute, "the first user has its places", func() bool { return begun.Load() == readsPerUser })
 	digest(As(t.Context(), &api.User{Uid: 2}), "small")
 	close(proceed)
 	others.Wait()

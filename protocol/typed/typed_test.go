@@ -35,7 +35,8 @@ func TestBool(t *testing.T) {
 }
 
 func TestInt(t *testing.T) {
-	expect(t, typed.Int, map[string]int64{"04000": 4000, "08": 8, "-3": -3, "1_000": 1000, "0x10": 16, "2.0": 2, "1e3": 1000},
+	expect(t, typed.Int,
+		map[string]int64{"04000": 4000, "08": 8, "-3": -3, "1_000": 1000, "0x10": 16, "2.0": 2, "1e3": 1000},
 		map[string]string{"1.5": "whole", "4.000": "whole", "1,024": "whole", "": "whole", "1e99": "whole", "1/1": "whole"})
 }
 
@@ -55,7 +56,8 @@ func TestDuration(t *testing.T) {
 	const h = time.Hour
 	expect(t, typed.Duration, map[string]time.Duration{
 		"30d": 720 * h, "10 min": h / 6, "1:30:00": 3 * h / 2, "1h 30m": 3 * h / 2, "1.5 Hours": 3 * h / 2, "0": 0,
-		"2-12": 60 * h, "1-00:30": 49 * h / 2, "1-00:00:01": 24*h + time.Second, "1w1d": 192 * h, "-1h": -h, "100:00:00": 100 * h,
+		"2-12": 60 * h, "1-00:30": 49 * h / 2, "1-00:00:01": 24*h + time.Second, "1w1d": 192 * h, "-1h": -h,
+		"100:00:00": 100 * h,
 	}, map[string]string{
 		"90": "add a unit", "1:30": "1h30m or 1m30s", "1M": "ambiguous", "1 month": "not a duration", "": "not a duration",
 		"1h30": "not a duration", "1,5h": "not a duration", "999y": "too long", "1:70:00": "not a duration",

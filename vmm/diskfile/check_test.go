@@ -47,7 +47,8 @@ func TestCheck_SaysWhatAFileSeemsToBe(t *testing.T) {
 		{QCOW2, "qemu-img convert -O qcow2 base f; truncate -s -65k f", "truncated"},
 		{QCOW2, "qemu-img convert -O qcow2 base f; truncate -s 70k f", "truncated"},
 		{QCOW2, "qemu-img convert -c -O qcow2 base f; truncate -s -1k f", "truncated"},
-		{QCOW2, "qemu-img convert -O qcow2 base g; qemu-img create -f qcow2 -F qcow2 -b g f; truncate -s 600k g", "g: damaged"},
+		{QCOW2, "qemu-img convert -O qcow2 base g; qemu-img create -f qcow2 -F qcow2 -b g f; truncate -s 600k g",
+			"g: damaged"},
 		{QCOW2, "gzip <base >g; qemu-img create -f qcow2 -F raw -b g f 1M", "g seems to be compressed"},
 	} {
 		shell(t, "rm -rf f g; "+c.script)

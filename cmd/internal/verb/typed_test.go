@@ -19,7 +19,8 @@ func parsed(lab string, args ...string) (values string, err error) {
 	c := &cobra.Command{Use: "add --dir DIR NAME FILE"}
 	f := c.Flags()
 	valid, keep, wait := f.Duration("validity", 0, ""), f.Uint32("keep", 0, ""), f.Bool("wait", true, "")
-	memory, dir, label := f.Int64("memory", 0, "`MiB`"), f.String("dir", "", "`directory`"), f.String("label", "", "`text`")
+	memory, dir := f.Int64("memory", 0, "`MiB`"), f.String("dir", "", "`directory`")
+	label := f.String("label", "", "`text`")
 	hosts := f.StringSlice("host", nil, "")
 	c.RunE = func(_ *cobra.Command, args []string) error {
 		values = fmt.Sprintln(*valid, *keep, *wait, *memory, *dir, *label, *hosts, args, env.Getenv("FERMATA_LAB"))
