@@ -25,12 +25,12 @@ type Images struct {
 	journal *journal.Journal
 	digests *digests
 	// scanning has the turns of scan. Restarts do not wait for them.
-	scanning turns
+	scanning *turns
 }
 
 // NewImages returns an Images. pace runs the hashing of a piece of a file when processors are free.
 func NewImages(files *Files, j *journal.Journal, pace func(work func() error) error) *Images {
-	return &Images{files: files, journal: j, digests: newDigests(files, j, pace)}
+	return &Images{files: files, journal: j, digests: newDigests(files, j, pace), scanning: new(turns)}
 }
 
 // Bases describes the base images of a guest's disks as they were when the guest was created.
