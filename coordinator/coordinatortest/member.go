@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -132,7 +133,7 @@ func (m *member) save() {
 func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 	repo := m.agent.repo.Within(ctx, 0)
 	if m.agent.cfg.Shared == nil {
-		if err := repo.RefreshFor(ctx, id.Cluster); err != nil {
+		if err := repo.RefreshFor(ctx, manifest.Round{Cluster: id.Cluster, Epoch: uint64(id.Epoch)}); err != nil {
 			return nil, err
 		}
 	}

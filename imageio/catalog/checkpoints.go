@@ -111,15 +111,33 @@ func (c *Catalog) Manifest(_ context.Context, cluster string, epoch uint64) (*ma
 	}
 }
 
-// Newest returns the newest manifest of a cluster that can be read, or nil.
-func (c *Catalog) Newest(cluster string) (*manifest.Manifest, error) {
-	l, err := c.list(cluster)
+// recentEpochs is how many epochs Previous tries before it lists the directory, which has all tombstones.
+const recentEpochs = 4
+
+// Previous returns the newest manifest before a round that can be read, or nil.
+func (c *Catalog) Previous(e manifest.Round) (*manifest.Manifest, error) {
+	if err := manifest.ValidCluster(e.Cluster); err != nil {
+		return nil, err
+	}
+	at := func(epoch uint64) *manifest.Manifest {
+		rec, _ := c.ReadOutcome(manifest.Round{Cluster: e.Cluster, Epoch: epoch})
+		return rec.Manifest
+	}
+	for back := uint64(1); back <= recentEpochs && back < e.Epoch; back++ {
+		if m := at(e.Epoch - back); m != nil {
+			return m, nil
+		}
+	}
+	l, err := c.list(e.Cluster)
 	if err != nil {
 		return nil, err
 	}
 	for _, epoch := range slices.Backward(l.unread) {
-		if rec, _ := c.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch}); rec.Manifest != nil {
-			return rec.Manifest, nil
+		if epoch >= e.Epoch {
+			continue
+		}
+		if m := at(epoch); m != nil {
+			return m, nil
 		}
 	}
 	return nil, nil

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"fermata/imageio/manifest"
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
 )
@@ -26,12 +27,12 @@ func (r *Repository) Refresh(ctx context.Context) error {
 // RefreshFor is like Refresh before a round of a cluster, but its work does not grow with the repository. It adds
 // the packs of the cluster's newest checkpoint and those that Expect has named, in place of others if necessary. Of
 // a large repository, each call lists another part.
-func (r *Repository) RefreshFor(ctx context.Context, cluster string) error {
-	m, err := r.Newest(cluster)
+func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round) error {
+	m, err := r.Previous(e)
 	if err != nil {
 		return fmt.Errorf("refresh: %w", err)
 	}
-	names := r.room.takeExpected(cluster)
+	names := r.room.takeExpected(e.Cluster)
 	if m != nil {
 		names = slices.Concat(names, m.Packs)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fermata/imageio/index"
+	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/imageio/vfs"
@@ -35,8 +36,8 @@ func TestRefreshFor_PrefersTheClustersPacks(t *testing.T) {
 	cfg := smallConfig(fsys)
 	cfg.IndexBytes = 60 * index.ObjectBytes
 	r := mustOpen(t, cfg, 7)
-	succeed(t, r.RefreshFor(t.Context(), "web"))
-	if stored := mustCheckpoint(t, r, 3, images).Stats.StoredBytes; stored > 0 {
+	succeed(t, r.RefreshFor(t.Context(), manifest.Round{Cluster: "web", Epoch: 30}))
+	if stored := mustCheckpoint(t, r, 30, images).Stats.StoredBytes; stored > 0 {
 		t.Errorf("%d bytes of the previous checkpoint were stored again", stored)
 	}
 }
@@ -66,7 +67,7 @@ func TestRefreshFor_ListsAPartOfALargeRepository(t *testing.T) {
 	cfg.Random = nil
 	r, err := repository.Open(ctx, cfg)
 	succeed(t, err)
-	succeed(t, r.RefreshFor(ctx, "web"))
+	succeed(t, r.RefreshFor(ctx, manifest.Round{Cluster: "web", Epoch: 2}))
 	if n := crowded.listed.Load(); n > 2 {
 		t.Errorf("%d directories of packs were listed", n)
 	}
@@ -74,7 +75,7 @@ func TestRefreshFor_ListsAPartOfALargeRepository(t *testing.T) {
 		t.Errorf("%d bytes of the previous checkpoint were stored again", stored)
 	}
 	succeed(t, r.Packs.MarkDamaged(packIDs(t, first)[0]))
-	succeed(t, r.RefreshFor(ctx, "web"))
+	succeed(t, r.RefreshFor(ctx, manifest.Round{Cluster: "web", Epoch: 3}))
 	if mustCheckpoint(t, r, 3, guestImages(1)).Stats.StoredBytes == 0 {
 		t.Error("a checkpoint relies on a damaged pack")
 	}
