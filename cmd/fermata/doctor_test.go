@@ -103,6 +103,7 @@ func TestDoctor_TakesAGuestThroughItsLife(t *testing.T) {
 }
 
 func TestDoctor_NoticesAQEMUThatRefusesOurCommandLine(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
 	binary := qemutest.Build{}.Install(t) // in a directory that QEMU's user may enter
 	picky := filepath.Join(filepath.Dir(binary), "picky")
 	script := `#!/bin/sh
@@ -118,6 +119,7 @@ exec ` + binary + ` "$@"`
 }
 
 func TestDoctor_NoticesAQEMUThatCannotCaptureDisks(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
 	binary := qemutest.Build{Lacks: []string{"copy-before-write", "snapshot-access", "blockdev-backup"}}.Install(t)
 	checks, failed := examine(t, "qemu: "+binary)
 	c := checks["checkpoint"]

@@ -25,6 +25,7 @@ import (
 
 // TestStrictBuild saves a guest and its disk with a QEMU that has nothing deprecated or optional.
 func TestStrictBuild(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
 	qemutest.Strict().Install(t)
 	c := smallConfig(t, "strict")
 	c.Disks = []qemu.Disk{overlayDisk(t, 0)}
@@ -61,6 +62,7 @@ func survivesIOThreads(t *testing.T) bool { return !installedVersion(t).Less(qmp
 // TestRHELBuild repeats the tests of snapshots with a QEMU that refuses our filter, and adds those of the
 // backup job that replaces it.
 func TestRHELBuild(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
 	qemutest.RHEL().Install(t)
 	t.Run("contract", func(t *testing.T) {
 		driver := rig(t, qemu.TCG, qemu.SaveXen)

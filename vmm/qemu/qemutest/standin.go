@@ -17,8 +17,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"fermata/protocol/mustrun"
 )
 
 const binary = "qemu-system-x86_64"
@@ -46,9 +44,9 @@ func Strict() Build {
 }
 
 // Install puts the stand-in first in PATH until the test ends, and returns its path. Every user may run it.
+// The caller declares the tier mustrun.QEMU first.
 func (b Build) Install(t testing.TB) string {
 	t.Helper()
-	mustrun.Need(t, mustrun.QEMU)
 	dir, err := os.MkdirTemp("", "qemu-stand-in-") // only the owner may enter t.TempDir
 	if err != nil {
 		t.Fatal(err)
