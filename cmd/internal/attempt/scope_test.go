@@ -21,8 +21,11 @@ type counting struct {
 }
 
 func (c counting) Nodes(ctx context.Context) ([]*api.NodeInfo, error) {
-	// The leader itself reads all nodes at its beginning and once a second, however many jobs there are.
-	if stack := string(debug.Stack()); !strings.Contains(stack, ".Watch(") && !strings.Contains(stack, ".Inherit(") {
+	// The leader itself reads all nodes at its beginning, once a second, and for each sweep of the whole
+	// repository, however many jobs there are.
+	stack := string(debug.Stack())
+	if !strings.Contains(stack, ".Watch(") && !strings.Contains(stack, ".Inherit(") &&
+		!strings.Contains(stack, ".keepApart(") {
 		c.nodes.Add(1)
 	}
 	return c.Store.Nodes(ctx)
