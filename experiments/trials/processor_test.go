@@ -54,6 +54,7 @@ func (r *rig) again(file string) {
 
 // Like RHEL's, this QEMU has none of the upstream machine types.
 func TestProcessor_QEMUWithItsOwnMachineTypes(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU)
 	build := qemutest.RHEL()
 	build.Machine = "pc-q35-el9"
 	build.Install(t)
