@@ -71,6 +71,10 @@ demo-control: setup build ## the same without frames in flight, to show that the
 demo-slurm: setup build ## lead an MPI job in a real Slurm through two time limits and a lost node
 	$(GO) run ./experiments/slurm -demo
 
+.PHONY: demo-site
+demo-site: setup ## install the package on virtual machines, and use it under KVM, systemd and Slurm
+	$(GO) run ./experiments/site
+
 .PHONY: check
 check: fmt-check vet lint ## check formatting, vet, linters and quick tests: before every commit
 	$(GO) test -short ./...

@@ -1,0 +1,67 @@
+// Site installs Fermata as a site does, on virtual machines, and uses it there.
+//
+// QEMU's emulator offers AMD's virtualisation extensions, so an emulated Debian 12 machine runs its guests
+// under real KVM. It also has systemd, logind, cgroup v2, swap, KSM, the kernel's NFS server and Slurm. The
+// commands that install Fermata come from docs/install.md and docs/slurm.md. This proves behaviour only:
+// times under two layers of emulation mean nothing.
+//
+//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-o json]
+//
+// Run it as root, at the top of the source tree. It keeps the machines' root file system in build/site.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"fermata/experiments/result"
+)
+
+// options holds the flags.
+type options struct {
+	source  string   // top of the source tree
+	kernels []string // one for each machine
+	short   bool
+	hold    bool
+}
+
+func main() { os.Exit(result.Main("site", run)) }
+
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	o := options{source: "."}
+	flags := flag.NewFlagSet("site", flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	list := flags.String("kernels", "6.1,6.12", "Linux `versions` of the head and, if there are two, of a second node")
+	flags.BoolVar(&o.short, "short", false, "leave out the steps that take longest")
+	flags.BoolVar(&o.hold, "hold", false, "after a failure, keep the machines running until Ctrl-C")
+	asJSON, err := result.ParseFlags(flags, args, func() error {
+		o.kernels = strings.Split(*list, ",")
+		unknown := func(k string) bool { return !slices.Contains(kernels, k) }
+		if len(o.kernels) > len(hostNames) || slices.ContainsFunc(o.kernels, unknown) {
+			return fmt.Errorf("-kernels %s: want one or two of %s", *list, strings.Join(kernels, " and "))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	shown, err := perform(ctx, o, stderr)
+	if asJSON {
+		return errors.Join(err, json.NewEncoder(stdout).Encode(struct {
+			Kernels []string `json:"kernels"`
+			Shown   []string `json:"shown"`
+			Passed  bool     `json:"passed"`
+		}{o.kernels, shown, err == nil}))
+	}
+	for _, fact := range shown {
+		fmt.Fprintln(stdout, "ok ", fact)
+	}
+	return err
+}

@@ -1,0 +1,28 @@
+package main
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const source = "../.."
+
+// TestManual_EveryCommandIsRun finds commands in docs/install.md that no run would try.
+func TestManual_EveryCommandIsRun(t *testing.T) {
+	m, err := readManual(source)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all, err := codeBlocks(filepath.Join(source, "docs", "install.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, code := range all {
+		run := slices.ContainsFunc(blocks, func(b block) bool { return m[b] == code })
+		if !run && !strings.HasPrefix(code, "dnf ") { // the machines run Debian
+			t.Errorf("no step runs this block of docs/install.md:\n%s", code)
+		}
+	}
+}
