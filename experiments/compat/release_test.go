@@ -1,0 +1,102 @@
+package compat
+
+import (
+	"bytes"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"fermata/experiments/labrun"
+	"fermata/protocol/mustrun"
+)
+
+// release is the commit of the last release.
+const release = "32f69e7"
+
+// top is the top of this source tree.
+const top = "../.."
+
+// needHistory declares a test that reads or builds an earlier commit.
+func needHistory(t *testing.T, tiers ...mustrun.Tier) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("builds an earlier release")
+	}
+	mustrun.Need(t, append(tiers, mustrun.Tools)...)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// output runs a program in dir, and returns its standard output.
+func output(t *testing.T, dir, program string, args ...string) []byte {
+	t.Helper()
+	var complaints bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir, cmd.Stderr = dir, &complaints
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, &complaints)
+	}
+	return out
+}
+
+// sourceOf unpacks a commit into a temporary directory.
+func sourceOf(t *testing.T, commit string) string {
+	t.Helper()
+	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
+		t.Fatalf("find commit %s: %v; this needs the history of the repository: git fetch --unshallow", commit, err)
+	}
+	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
+	output(t, top, "git", "archive", "-o", archive, commit)
+	output(t, dir, "tar", "-xf", archive)
+	return dir
+}
+
+// binaryOf returns the program of a commit, and builds it unless build/compat has it.
+func binaryOf(t *testing.T, commit string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join(top, "build", "compat", commit, "fermata"))
+	must(t, err)
+	if _, err := os.Stat(path); err == nil {
+		return path
+	}
+	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	// With -trimpath, the packages that both versions share come from the build cache. The name appears last, so
+	// that an interrupted build leaves no half of a binary.
+	output(t, sourceOf(t, commit), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", path+".part", "./cmd/fermata")
+	must(t, os.Rename(path+".part", path))
+	return path
+}
+
+// currentBinary builds the program of this source tree.
+func currentBinary(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "fermata")
+	must(t, labrun.Build(t.Context(), path))
+	return path
+}
+
+// facts are statements about an interface that programs rely on, such as "checkpoint has --label".
+type facts map[string]bool
+
+// wantKept fails the test for each fact of the release that does not hold any more.
+func wantKept(t *testing.T, before, after facts) {
+	t.Helper()
+	if len(before) == 0 {
+		t.Fatalf("found nothing in %s to compare with", release)
+	}
+	for _, fact := range slices.Sorted(maps.Keys(before)) {
+		if !after[fact] {
+			t.Errorf("only in %s: %s", release, fact)
+		}
+	}
+	t.Logf("compared %d facts", len(before))
+}

@@ -1,0 +1,153 @@
+package compat
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"fermata/experiments/labrun"
+	"fermata/imageio/repository"
+	"fermata/imageio/scrub"
+	"fermata/imageio/seal"
+	"fermata/imageio/transfer"
+	"fermata/protocol/mustrun"
+)
+
+var write = flag.String("write", "", "let this `commit` write its repositories to testdata")
+
+// kept lists the repositories in testdata. A guest has written its disk, and read pages of a base image.
+var kept = []struct {
+	dir                 string
+	checkpoints, images int
+}{
+	{dir: "1a7aed5/plain", checkpoints: 1},                // manifest 1, pack 1
+	{dir: "1a7aed5/encrypted", checkpoints: 1},            // pack 2
+	{dir: "32f69e7/plain", checkpoints: 2, images: 1},     // manifest 2 and 3, pack 1
+	{dir: "32f69e7/encrypted", checkpoints: 2, images: 1}, // pack 2
+}
+
+func TestRepositories_OpenWhole(t *testing.T) {
+	if *write != "" {
+		writeRepositories(t, *write)
+	}
+	for _, k := range kept {
+		t.Run(k.dir, func(t *testing.T) {
+			dir := t.TempDir()
+			must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", k.dir))))
+			cfg := repository.Config{Dir: filepath.Join(dir, "repository"), Key: keyIn(t, dir)}
+			got := check(t, cfg)
+			if got.Checkpoints != k.checkpoints || got.Images != k.images || got.ReadPacks != got.Packs ||
+				len(got.Unverified) > 0 {
+				t.Errorf("check: %+v, want %d checkpoints and %d images, all read", got, k.checkpoints, k.images)
+			}
+			if export, err := os.ReadFile(filepath.Join(dir, "export")); !os.IsNotExist(err) {
+				must(t, err)
+				wantImport(t, export, cfg.Key)
+			}
+		})
+	}
+}
+
+// keyIn returns the key in a directory, or nil if there is none.
+func keyIn(t *testing.T, dir string) *seal.Key {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(dir, "key"))
+	if os.IsNotExist(err) {
+		return nil
+	}
+	must(t, err)
+	key, err := seal.ParseKey(text)
+	must(t, err)
+	return &key
+}
+
+// check reads all data of a repository, and fails on damage.
+func check(t *testing.T, cfg repository.Config) scrub.CheckReport {
+	t.Helper()
+	r, err := repository.Open(t.Context(), cfg)
+	must(t, err)
+	report, err := scrub.Check(t.Context(), r, scrub.CheckOptions{ReadData: true})
+	must(t, err)
+	if len(report.Damage) > 0 || report.Bytes == 0 {
+		t.Fatalf("check: %+v", report)
+	}
+	return report
+}
+
+func wantImport(t *testing.T, export []byte, key *seal.Key) {
+	t.Helper()
+	cfg := repository.Config{Dir: filepath.Join(t.TempDir(), "repository"), Key: key}
+	r, err := repository.Create(t.Context(), cfg)
+	must(t, err)
+	_, _, err = transfer.Import(t.Context(), r, bytes.NewReader(export), transfer.ImportOptions{})
+	must(t, err)
+	if got := check(t, cfg); got.Checkpoints != 1 || len(got.Unverified) > 0 {
+		t.Errorf("check after the import: %+v", got)
+	}
+}
+
+// bootDisk returns a disk whose program reads the second page of the disk, writes one sector, prints "#" and halts.
+func bootDisk() []byte {
+	disk := make([]byte, 1<<20)
+	copy(disk, []byte{
+		0x31, 0xc0, 0x8e, 0xc0, // xor ax, ax; mov es, ax
+		0xbb, 0x00, 0x80, 0xba, 0x80, 0x00, // mov bx, 0x8000; mov dx, 0x80: the buffer, and the first disk
+		0xb8, 0x08, 0x02, 0xb9, 0x09, 0x00, 0xcd, 0x13, // read 8 sectors, beginning with the ninth
+		0xb8, 0x01, 0x03, 0xb9, 0x02, 0x00, 0xcd, 0x13, // write the second sector
+		0xba, 0xf8, 0x03, 0xb0, '#', 0xee, // mov dx, 0x3f8; mov al, '#'; out dx, al
+		0xfa, 0xf4, 0xeb, 0xfd, // cli; hlt; jmp to hlt
+	})
+	copy(disk[510:], []byte{0x55, 0xaa})
+	sum := sha256.Sum256(nil)
+	copy(disk[4096:], bytes.Repeat(sum[:], 4096/len(sum)))
+	return disk
+}
+
+// writeRepositories lets a lab of a commit take checkpoints, and copies its repositories to testdata.
+func writeRepositories(t *testing.T, commit string) {
+	needHistory(t, mustrun.QEMU, mustrun.NetNS)
+	binary := binaryOf(t, commit)
+	for _, kind := range []string{"plain", "encrypted"} {
+		to := filepath.Join("testdata", commit, kind)
+		must(t, os.MkdirAll(filepath.Dir(to), 0o755))
+		must(t, os.Mkdir(to, 0o755)) // fails rather than replace a repository
+		lab, err := labrun.NewScratchOf(t.Context(), "", "compat", 1, func(l *labrun.Lab) {
+			l.Fermata, l.Args = binary, append(l.Args, fmt.Sprint("--encrypt=", kind == "encrypted"))
+		})
+		must(t, err)
+		t.Cleanup(func() { must(t, lab.End()) })
+		do := func(args ...string) { must(t, lab.Command(t.Context(), io.Discard, nil, args...)) }
+		base := filepath.Join(lab.Dir, "boot.raw")
+		must(t, os.WriteFile(base, bootDisk(), 0o644))
+		bases := map[string]string{"file": "path: " + base + ", format: raw"}
+		if bytes.Contains(output(t, "", binary, "--help"), []byte("\n  image ")) {
+			do("image", "add", "boot", base, "--format", "raw")
+			bases["image"] = "image: boot"
+		}
+		var id struct{ ID string }
+		for _, name := range slices.Sorted(maps.Keys(bases)) {
+			must(t, lab.Bring(t.Context(), name, fmt.Sprintf(
+				"{name: %s, policies: {pause_budget: 1m}, guests: [{name: g, memory: 16MiB, disks: [{name: d, %s}]}]}",
+				name, bases[name])))
+			until(t, "the guest to write its disk", func() bool {
+				return bytes.Contains(output(t, "", binary, "--lab", lab.Dir, "cluster", "console", name, "g"), []byte("#"))
+			})
+			must(t, lab.Command(t.Context(), io.Discard, &id, "checkpoint", name, "-o", "json"))
+			do("cluster", "stop", name)
+		}
+		if kind == "encrypted" {
+			do("checkpoints", "export", id.ID, "-f", filepath.Join(to, "export"), "--compression", "zstd")
+			output(t, "", "cp", filepath.Join(lab.Dir, "repository.key"), filepath.Join(to, "key"))
+		}
+		must(t, lab.Lab.End())
+		must(t, os.CopyFS(filepath.Join(to, "repository"), os.DirFS(filepath.Join(lab.Dir, "repository"))))
+		must(t, os.RemoveAll(filepath.Join(to, "repository", "reserve"))) // it only holds space
+	}
+}
