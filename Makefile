@@ -96,6 +96,10 @@ test: setup build ## set up the machine, then run every test; none may be skippe
 	exit $$status
 	$(say-kvm)
 
+.PHONY: compat
+compat: setup ## check interfaces, stored data and a rolling upgrade against the last release
+	$(TEST) ./experiments/compat
+
 .PHONY: race
 race: ## run the quick tests under the race detector
 	$(GO) test -race -short ./...
