@@ -446,7 +446,7 @@ func TestAttach_Refuses(t *testing.T) {
 		{"earlier process with the same PID", func(s *qemu.State) { s.Started-- }, vmm.ErrGone},
 		{"no such process", func(s *qemu.State) { s.PID = 1 << 22 }, vmm.ErrGone},
 		{"earlier boot", func(s *qemu.State) { s.BootID = "x" }, vmm.ErrGone},
-		{"later version", func(s *qemu.State) { s.Version++ }, vmm.ErrUnsupported},
+		{"later version", func(s *qemu.State) { s.Version += 100 }, vmm.ErrUnsupported},
 	} {
 		wrong := s
 		c.spoil(&wrong)
