@@ -340,7 +340,7 @@ func TestWatchdog_RevokesTrackingOfAHangingAgent(t *testing.T) {
 	if err := fds[0].Register(whole); err != nil {
 		t.Fatal(err)
 	}
-	if err := fds[0].Protect(whole); err != nil {
+	if err := fds[0].ProtectAnonymous(whole); err != nil {
 		t.Fatal(err)
 	}
 	id, err := w.Watch(fds[0].Number(), []uffd.Range{whole}, time.Minute)
