@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
@@ -209,7 +210,10 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 	if err != nil {
 		return nil, err
 	}
+	// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang.
 	repo.Expect(req.Cluster, req.Packs)
+	// A restart does not need the index, and that checkpoint refreshes it again.
+	_ = repo.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch})
 	reader, err := repo.NewReader(ctx, req.Packs)
 	if err != nil {
 		return nil, fmt.Errorf("open packs: %w", err)
