@@ -6,7 +6,7 @@ const (
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
-	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off
+	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )

@@ -5565,7 +5565,8 @@ type QEMUSupport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MachineTypes  []string               `protobuf:"bytes,1,rep,name=machine_types,json=machineTypes,proto3" json:"machine_types,omitempty"` // including aliases
 	CpuModels     []string               `protobuf:"bytes,2,rep,name=cpu_models,json=cpuModels,proto3" json:"cpu_models,omitempty"`
-	Processors    []*Processor           `protobuf:"bytes,3,rep,name=processors,proto3" json:"processors,omitempty"` // one for each accelerator that works; none if the agent is too old
+	Processors    []*Processor           `protobuf:"bytes,3,rep,name=processors,proto3" json:"processors,omitempty"`             // one for each accelerator that works; none if the agent is too old
+	CpuFlags      string                 `protobuf:"bytes,4,opt,name=cpu_flags,json=cpuFlags,proto3" json:"cpu_flags,omitempty"` // all that QEMU can turn on or off, separated by spaces; empty if the agent is too old
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5619,6 +5620,13 @@ func (x *QEMUSupport) GetProcessors() []*Processor {
 		return x.Processors
 	}
 	return nil
+}
+
+func (x *QEMUSupport) GetCpuFlags() string {
+	if x != nil {
+		return x.CpuFlags
+	}
+	return ""
 }
 
 // Processor describes what a node can offer to guests under one accelerator.
@@ -7777,6 +7785,8 @@ type PrepareRoundRequest struct {
 	// then this node and the peers with which its guests were created. The digest is over their sorted names,
 	// each followed by a zero byte.
 	MembersSha256 []byte `protobuf:"bytes,10,opt,name=members_sha256,json=membersSha256,proto3" json:"members_sha256,omitempty"`
+	// leaves_out says that the peers that nodes does not name are lost, and that all their guests have powered off.
+	LeavesOut     bool `protobuf:"varint,11,opt,name=leaves_out,json=leavesOut,proto3" json:"leaves_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7879,6 +7889,13 @@ func (x *PrepareRoundRequest) GetMembersSha256() []byte {
 		return x.MembersSha256
 	}
 	return nil
+}
+
+func (x *PrepareRoundRequest) GetLeavesOut() bool {
+	if x != nil {
+		return x.LeavesOut
+	}
+	return false
 }
 
 type PrepareRoundReply struct {
@@ -9010,14 +9027,15 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x88\x01\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa5\x01\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
 	"cpu_models\x18\x02 \x03(\tR\tcpuModels\x125\n" +
 	"\n" +
 	"processors\x18\x03 \x03(\v2\x15.fermata.v1.ProcessorR\n" +
-	"processors\"\xa5\x01\n" +
+	"processors\x12\x1b\n" +
+	"\tcpu_flags\x18\x04 \x01(\tR\bcpuFlags\"\xa5\x01\n" +
 	"\tProcessor\x12\x14\n" +
 	"\x05accel\x18\x01 \x01(\tR\x05accel\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x122\n" +
@@ -9193,7 +9211,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xee\x02\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\x8d\x03\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -9205,7 +9223,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03cut\x18\b \x01(\x0e2\x0f.fermata.v1.CutR\x03cut\x12$\n" +
 	"\x0eskew_budget_ms\x18\t \x01(\x04R\fskewBudgetMs\x12%\n" +
 	"\x0emembers_sha256\x18\n" +
-	" \x01(\fR\rmembersSha256\"\x19\n" +
+	" \x01(\fR\rmembersSha256\x12\x1d\n" +
+	"\n" +
+	"leaves_out\x18\v \x01(\bR\tleavesOut\"\x19\n" +
 	"\x11PrepareRoundReplyJ\x04\b\x01\x10\x02\":\n" +
 	"\x0fCutRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\"\x15\n" +

@@ -54,6 +54,9 @@ type Options struct {
 	Full bool
 	// Audit reads all memory and checks that the tracking of writes has missed none.
 	Audit bool
+	// LeavesOut says that the cluster's nodes that are not members are lost, and that all their guests have
+	// powered off. Without it, a member refuses a round that lacks one of its peers.
+	LeavesOut bool `json:",omitempty"`
 }
 
 // Check returns an error if the options contradict each other.
