@@ -14,8 +14,8 @@ import (
 )
 
 // summary is the name of an empty file. It says that a cluster had count outcomes from epoch low to epoch
-// high, and that all were tombstones. No outcome is ever removed. So while a listing shows that number, nobody
-// has to open them, whichever program has written to the repository since.
+// high, and that all were tombstones. It is removed before any of them. So while a listing shows that number,
+// nobody has to open them, whichever program has written to the repository since.
 type summary struct {
 	low, high uint64
 	count     int

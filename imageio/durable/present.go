@@ -60,6 +60,9 @@ func (p present) Rename(oldName, newName string) error {
 // Remove implements vfs.FS.
 func (p present) Remove(name string) error { return p.checked(p.FS.Remove(name)) }
 
+// RemoveDir implements vfs.FS.
+func (p present) RemoveDir(name string) error { return p.checked(p.FS.RemoveDir(name)) }
+
 // Mkdir implements vfs.FS.
 func (p present) Mkdir(name string) error { return p.checked(p.FS.Mkdir(name)) }
 

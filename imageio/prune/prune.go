@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"fermata/imageio/catalog"
 	"fermata/imageio/compact"
@@ -36,6 +37,11 @@ type Options struct {
 	// MemoryBytes bounds the table of live objects. Less memory means more passes over the
 	// trees. Default 256 MiB.
 	MemoryBytes int64
+	// ForgetBefore is the time before which tombstones are removed, in all clusters; see Catalog.ForgetTombstones.
+	// Zero: none is.
+	ForgetBefore time.Time
+	// Passing reports whether a cluster is forgotten altogether when it has only such tombstones. Optional.
+	Passing func(cluster string) bool
 	// Progress is called with the current step and how much of it is done. total is 0 if it
 	// is unknown. Calls are never concurrent.
 	Progress func(step string, done, total int64)
@@ -49,6 +55,7 @@ const (
 	stepDelete  = "delete"
 	stepSweep   = "sweep"
 	stepCompact = "compact"
+	stepForget  = "forget"
 )
 
 func (o *Options) applyDefaults() {
@@ -57,6 +64,9 @@ func (o *Options) applyDefaults() {
 	}
 	if o.Spare == nil {
 		o.Spare = func([]Decision) {}
+	}
+	if o.Passing == nil {
+		o.Passing = func(string) bool { return false }
 	}
 	if o.Progress == nil {
 		o.Progress = func(string, int64, int64) {}
@@ -109,6 +119,7 @@ type Report struct {
 	Busy         int      // packs left as they are, because a round has begun to rely on them
 	FreedBytes   uint64   // by sweeping and compacting
 	WrittenBytes uint64   // of new packs, by compacting
+	Forgotten    int      // tombstones removed
 	Damaged      []string // damage that kept packs from being compacted
 	NoRoom       string   // error that ended compaction early, because a new pack had no room
 }
@@ -252,6 +263,10 @@ func (p *Plan) Execute(ctx context.Context) (Report, error) {
 	if err == nil {
 		err = p.compact(ctx, c, &report)
 	}
+	if err == nil && !p.opt.ForgetBefore.IsZero() {
+		p.opt.Progress(stepForget, 0, 0)
+		report.Forgotten, err = p.r.ForgetTombstones(ctx, p.opt.ForgetBefore, p.opt.Passing)
+	}
 	if err != nil {
 		return report, fmt.Errorf("prune: %w", err)
 	}
@@ -293,11 +308,11 @@ func (p *Plan) bury(ctx context.Context, report *Report) error {
 	for i, d := range doomed {
 		p.opt.Progress(stepDelete, int64(i), int64(len(doomed)))
 		e := manifest.Round{Cluster: d.Cluster, Epoch: d.Epoch}
-		rec, err := p.r.SettledOutcome(e)
-		if err != nil {
+		switch rec, err := p.r.SettledOutcome(e); {
+		case errors.Is(err, damage.ErrCorrupt) && d.Created.IsZero(): // Spare has given up a damaged manifest
+		case err != nil:
 			return err
-		}
-		if rec.Outcome != catalog.OutcomeCommitted {
+		case rec.Outcome != catalog.OutcomeCommitted:
 			continue // somebody else has deleted it
 		}
 		if err := bury(ctx, p.r, e, report.addSweep); err != nil {

@@ -169,6 +169,11 @@ func (b *bounded) Remove(name string) error {
 	return clean(b, "remove", name, func() error { return b.fs.Remove(name) })
 }
 
+// RemoveDir implements FS.
+func (b *bounded) RemoveDir(name string) error {
+	return b.simply("remove directory", name, func() error { return b.fs.RemoveDir(name) })
+}
+
 // Mkdir implements FS.
 func (b *bounded) Mkdir(name string) error {
 	return b.simply("make directory", name, func() error { return b.fs.Mkdir(name) })

@@ -143,6 +143,18 @@ func (OS) Remove(name string) error {
 	}
 }
 
+// RemoveDir calls rmdir(2), because os.Remove would also remove a file.
+func (OS) RemoveDir(name string) error {
+	for {
+		switch err := syscall.Rmdir(name); {
+		case err == nil:
+			return nil
+		case !errors.Is(err, syscall.EINTR):
+			return &os.PathError{Op: "rmdir", Path: name, Err: err}
+		}
+	}
+}
+
 func (OS) Mkdir(name string) error { return os.Mkdir(name, dirPerm) }
 
 func (OS) SyncDir(name string) error {

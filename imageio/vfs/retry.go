@@ -136,10 +136,15 @@ func (r *retrying) Rename(oldName, newName string) error {
 }
 
 // Remove implements FS.
-func (r *retrying) Remove(name string) error {
+func (r *retrying) Remove(name string) error { return r.remove(r.fs.Remove, name) }
+
+// RemoveDir implements FS.
+func (r *retrying) RemoveDir(name string) error { return r.remove(r.fs.RemoveDir, name) }
+
+func (r *retrying) remove(remove func(string) error, name string) error {
 	doubtful := false
 	return r.again(r.patience, func() error {
-		err := r.fs.Remove(name)
+		err := remove(name)
 		if doubtful && errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}

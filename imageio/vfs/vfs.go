@@ -39,6 +39,8 @@ type FS interface {
 	Rename(oldName, newName string) error
 	// Remove removes one name of a file. It fails for directories.
 	Remove(name string) error
+	// RemoveDir removes an empty directory. If it is not empty, the error matches fs.ErrExist.
+	RemoveDir(name string) error
 	// Mkdir creates a directory. The parent must exist.
 	Mkdir(name string) error
 	// SyncDir makes the names in a directory durable.

@@ -12,6 +12,7 @@ import (
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
+	"fermata/coordinator/store"
 	"fermata/imageio/baseimage"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
@@ -211,11 +212,15 @@ storage that held it may become available again.`,
 	return o.Follows(c)
 }
 
+// minForgetAfter is far longer than a deposed coordinator keeps working. Only a tombstone refuses its late commit.
+const minForgetAfter = 24 * time.Hour
+
 func newRepoPruneCommand(o *operator) *cobra.Command {
 	var f repositoryFlags
 	var opt prune.Options
 	var dryRun bool
 	var memoryMiB int64
+	var forgetAfter time.Duration
 	c := &cobra.Command{
 		Use:   "prune",
 		Short: "Delete old checkpoints by rules and free their space",
@@ -237,12 +242,22 @@ succeeds. The data that a running restart reads is kept until a later prune.
 The repository stores data in files called packs. Data is live if a checkpoint
 needs it. Prune deletes packs without live data, and rewrites packs whose live
 fraction is below --compact-below (0 turns this off). Deleting works on a full
-file system; rewriting needs some free space.`,
+file system; rewriting needs some free space.
+
+Each deleted checkpoint leaves a small file, a tombstone. --forget-after removes
+those older than AGE in all clusters, and the directories of finished jobs. Do
+not import or copy into the repository meanwhile.`,
 		Example: `  fermata repo prune --keep-last 3 --keep-daily 7 --keep-labelled --dry-run
   fermata repo prune --cluster demo --keep-last 10 -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			opt.MemoryBytes = memoryMiB << 20
+			if c.Flags().Changed("forget-after") {
+				if forgetAfter < minForgetAfter {
+					return app.Usagef("--forget-after %s: want at least 1d", forgetAfter)
+				}
+				opt.ForgetBefore, opt.Passing = time.Now().Add(-forgetAfter), store.IsJobCluster
+			}
 			if err := opt.Validate(); err != nil {
 				return app.Usage(err)
 			}
@@ -282,6 +297,7 @@ file system; rewriting needs some free space.`,
 	flags.StringSliceVar(&opt.Clusters, "cluster", nil, "delete only checkpoints of these `clusters`")
 	flags.Float64Var(&opt.CompactBelow, "compact-below", 0.5, "lowest live `fraction` of a pack")
 	flags.Int64Var(&memoryMiB, "memory-mib", 256, "`MiB` of memory to find live data")
+	flags.DurationVar(&forgetAfter, "forget-after", 0, "remove tombstones older than `AGE`")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what would be done, but change nothing")
 	return o.Confirms(o.Follows(c), func(_ []string) string {
 		if dryRun {

@@ -291,7 +291,8 @@ type RepoPruneDone struct {
 	FreedBytes   uint64   `json:"freed_bytes"`
 	WrittenBytes uint64   `json:"written_bytes"`
 	Damaged      []string `json:"damaged"`
-	NoRoom       string   `json:"no_room,omitempty"` // why compaction ended early
+	NoRoom       string   `json:"no_room,omitempty"`   // why compaction ended early
+	Forgotten    int      `json:"forgotten,omitempty"` // tombstones
 }
 
 // OfRepoPrune converts a plan and, unless done is nil, the report of its execution.
@@ -308,6 +309,7 @@ func OfRepoPrune(p *prune.Plan, done *prune.Report) RepoPrune {
 	if done != nil {
 		d.Done = &RepoPruneDone{Deleted: done.Deleted, Swept: done.Swept, Compacted: done.Compacted, Busy: done.Busy,
 			FreedBytes: done.FreedBytes, WrittenBytes: done.WrittenBytes, Damaged: list(done.Damaged), NoRoom: done.NoRoom}
+		d.Done.Forgotten = done.Forgotten
 	}
 	return d
 }
@@ -334,6 +336,9 @@ func (d RepoPrune) WriteTable(w io.Writer) error {
 		f.Add("removed", fmt.Sprintf("%d packs", d.Done.Swept))
 		f.Add("compacted", fmt.Sprintf("%d packs, %s written", d.Done.Compacted, render.Bytes(d.Done.WrittenBytes)))
 		f.Add("freed", render.Bytes(d.Done.FreedBytes))
+		if d.Done.Forgotten > 0 {
+			f.Add("forgot", fmt.Sprintf("%d tombstones", d.Done.Forgotten))
+		}
 		if d.Done.Busy > 0 {
 			f.Add("left", fmt.Sprintf("%d packs that came into use meanwhile", d.Done.Busy))
 		}

@@ -274,6 +274,30 @@ func (f *FS) Remove(name string) error {
 	return nil
 }
 
+// RemoveDir implements vfs.FS.
+func (f *FS) RemoveDir(name string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.begin("rmdir", name, true); err != nil {
+		return err
+	}
+	dir, base, err := f.parent("rmdir", name)
+	if err != nil {
+		return err
+	}
+	switch n, ok := dir.names[base]; {
+	case !ok:
+		return &fs.PathError{Op: "rmdir", Path: name, Err: syscall.ENOENT}
+	case !n.isDir:
+		return &fs.PathError{Op: "rmdir", Path: name, Err: syscall.ENOTDIR}
+	case len(n.names) > 0:
+		return &fs.PathError{Op: "rmdir", Path: name, Err: syscall.ENOTEMPTY}
+	}
+	dir.change(change{remove: base})
+	f.note("rmdir %s", name)
+	return nil
+}
+
 func (f *FS) Mkdir(name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
