@@ -26,8 +26,7 @@ type indexRoom struct {
 
 	// extras are the packs in the index that no round has used or asked for; guarded by mu.
 	extras   map[pack.ID]bool
-	expected map[string][]string // guarded by mu; by cluster; see Repository.Expect
-	nextPart atomic.Int64        // where the next listing of packs begins
+	nextPart atomic.Int64 // where the next listing of packs begins
 }
 
 func newIndexRoom(bytes int64) *indexRoom {
@@ -36,7 +35,6 @@ func newIndexRoom(bytes int64) *indexRoom {
 		limit = max(1, limit)
 	}
 	m := &indexRoom{limit: limit, declined: map[pack.ID]int{}, extras: map[pack.ID]bool{}}
-	m.expected = map[string][]string{}
 	m.learnt = sync.NewCond(&m.mu)
 	return m
 }
@@ -118,25 +116,6 @@ func (m *indexRoom) takeExtras() []pack.ID {
 	defer m.mu.Unlock()
 	defer clear(m.extras)
 	return slices.Collect(maps.Keys(m.extras))
-}
-
-// maxExpected bounds the clusters in expected, because some never take a checkpoint. A node runs far fewer at a time.
-const maxExpected = 256
-
-func (m *indexRoom) expect(cluster string, packs []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if len(m.expected) >= maxExpected {
-		clear(m.expected)
-	}
-	m.expected[cluster] = packs
-}
-
-func (m *indexRoom) takeExpected(cluster string) []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	defer delete(m.expected, cluster)
-	return m.expected[cluster]
 }
 
 // forget forgets declined packs and extras that are not known to be usable.

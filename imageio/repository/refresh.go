@@ -25,16 +25,16 @@ func (r *Repository) Refresh(ctx context.Context) error {
 }
 
 // RefreshFor is like Refresh before a round of a cluster, but its work does not grow with the repository. It adds
-// the packs of the cluster's newest checkpoint and those that Expect has named, in place of others if necessary. Of
+// the packs of the cluster's newest checkpoint and the named ones, in place of others if necessary. Of
 // a large repository, each call lists another part.
-func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round) error {
+func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round, packs ...string) error {
 	m, err := r.Previous(e)
 	if err != nil {
 		return fmt.Errorf("refresh: %w", err)
 	}
-	names := r.room.takeExpected(e.Cluster)
+	names := slices.Clone(packs)
 	if m != nil {
-		names = slices.Concat(names, m.Packs)
+		names = append(names, m.Packs...)
 	}
 	slices.Sort(names)
 	own, err := packstore.ParseIDs(slices.Compact(names))
@@ -43,9 +43,6 @@ func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round) error {
 	}
 	return r.refresh(ctx, own, roundLimits)
 }
-
-// Expect names the packs from which the guests of a cluster are made, for the next RefreshFor.
-func (r *Repository) Expect(cluster string, packs []string) { r.room.expect(cluster, packs) }
 
 // refreshLimits bounds the work of a refresh for packs that nobody has asked for.
 type refreshLimits struct {

@@ -210,10 +210,9 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 	if err != nil {
 		return nil, err
 	}
-	// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang.
-	repo.Expect(req.Cluster, req.Packs)
-	// A restart does not need the index, and that checkpoint refreshes it again.
-	_ = repo.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch})
+	// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang. The guests
+	// themselves do not need the index.
+	_ = repo.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch}, req.Packs...)
 	reader, err := repo.NewReader(ctx, req.Packs)
 	if err != nil {
 		return nil, fmt.Errorf("open packs: %w", err)
