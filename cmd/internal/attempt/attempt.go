@@ -377,6 +377,7 @@ func later(a, b time.Time) time.Time {
 
 // paused returns the result of an attempt that has to leave. Its guests may have finished meanwhile.
 func (a *attempt) paused(why Warning, w *watcher) Result {
+	w.endIfTold() // the last checkpoint may be newer than a guest's status, which it would never print again
 	select {
 	case end := <-w.ended:
 		if end.err == nil {

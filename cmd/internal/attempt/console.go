@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -88,9 +90,12 @@ func (c *console) finish(ctx context.Context, conn Conn) error {
 	return nil
 }
 
-// cutShort reports whether a console could not be read to its end because of the way to its node. Other errors say
-// that the node has no console of that guest, for example because it was off already when the attempt began.
+// cutShort reports whether a console could not be read to its end. Other errors say that the node has no console of
+// that guest, for example because it was off already when the attempt began.
 func cutShort(err error) bool {
+	if fault.ClassOf(err) == fault.Internal { // errors of the node's file system arrive only as text
+		return !strings.Contains(err.Error(), syscall.ENOENT.Error())
+	}
 	passes := []fault.Class{fault.Unavailable, fault.Unknown, fault.Deadline, fault.Aborted, fault.Stale, fault.Denied}
 	return err != nil && slices.Contains(passes, fault.ClassOf(err))
 }

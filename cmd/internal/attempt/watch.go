@@ -50,6 +50,16 @@ func (w *watcher) tell(status int) {
 	w.told, w.status = true, cmp.Or(w.status, status)
 }
 
+// endIfTold reports the ending at once if a guest has printed its status.
+func (w *watcher) endIfTold() {
+	w.mu.Lock()
+	told := w.told
+	w.mu.Unlock()
+	if told {
+		w.end(ending{})
+	}
+}
+
 // end reports an ending, unless one has been reported. A status that a guest has printed replaces it.
 func (w *watcher) end(e ending) {
 	w.mu.Lock()
