@@ -3,7 +3,7 @@ package job
 import (
 	"bytes"
 	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -11,13 +11,24 @@ import (
 	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"fermata/coordinator/store"
 	"fermata/protocol/fault"
 )
 
-// The name of a job's cluster says who runs what. Users share nodes and the repository, so an error from either may
+// The name of a cluster says who runs what. Users share nodes and the repository, so an error from either may
 // name the cluster of somebody else.
 
-var jobClusterName = regexp.MustCompile(`\bjob-([1-9][0-9]*)-[a-z0-9](?:[a-z0-9-]*[a-z0-9])?`)
+// clusterNames find the names of clusters in a message, each as its first group. An operator's cluster may have any
+// name, so only its place shows it.
+var clusterNames = []*regexp.Regexp{
+	regexp.MustCompile(`\b(job-[1-9][0-9]*-[a-z0-9](?:[a-z0-9-]*[a-z0-9])?)`),
+	regexp.MustCompile(`(?:^|[ ("'])` + clusterName + `@[0-9]+(?:$|[ ,:;)"']|\.$|\. )`), // a checkpoint or a round
+	regexp.MustCompile(`\b(?:of cluster|epochs of) ` + clusterName),
+	regexp.MustCompile(`/(?:clusters|claims)/` + clusterName + `(?:$|[/:]\.?(?:bury\.)?[0-9]{20}|: )`),
+	regexp.MustCompile(`[0-9a-f]{32}\.` + clusterName + `\.[0-9]{20}\.pack`),
+}
+
+const clusterName = `([a-z0-9][a-z0-9-]*)`
 
 const concealed = "(cluster of another user)"
 
@@ -28,16 +39,19 @@ type concealer struct {
 }
 
 func (c concealer) text(s string) string {
-	if !strings.Contains(s, "job-") {
-		return s
-	}
-	own := "job-" + strconv.FormatUint(uint64(c.uid), 10) + "-"
-	return jobClusterName.ReplaceAllStringFunc(s, func(name string) string {
+	own := store.JobCluster(c.uid, "")
+	conceal := func(name string) string {
 		if strings.HasPrefix(name, own) || bytes.Contains(c.known, []byte(name)) {
 			return name
 		}
 		return concealed
-	})
+	}
+	for _, place := range clusterNames {
+		for _, at := range slices.Backward(place.FindAllStringSubmatchIndex(s, -1)) {
+			s = s[:at[2]] + conceal(s[at[2]:at[3]]) + s[at[3]:]
+		}
+	}
+	return s
 }
 
 func (c concealer) err(err error) error {
