@@ -80,7 +80,7 @@ func (r *Registry) noteLost(infos []*api.NodeInfo, asked time.Time) {
 				Kind: history.NodeLost, Node: name, Text: fmt.Sprintf("not heard from since %s; guests: %d", since, len(info.GetGuests())),
 			})
 		}
-		r.tell("")
+		r.tellOfNode(name)
 	}
 }
 
@@ -103,7 +103,7 @@ func (r *Registry) noteAlive(name string) {
 	if was {
 		r.cfg.Logger.Info("node is back", "node", name)
 		r.cfg.History.Record(&api.HistoryEntry{Kind: history.NodeBack, Node: name})
-		r.tell("")
+		r.tellOfNode(name)
 	}
 }
 

@@ -48,6 +48,7 @@ type Registry struct {
 	troubles     map[string][]trouble // of each node, as it last reported them; guarded by mu
 	queried      map[string][]trouble // see noteEndings; guarded by mu
 	changed      func(cluster string) // see OnChange; guarded by mu
+	nodeChanged  func(node string)    // see OnNodeChange; may be nil; guarded by mu
 
 	reported map[string]*api.NodeInfo // latest registration of each node, which is immutable; guarded by mu
 }
@@ -68,6 +69,25 @@ func (r *Registry) OnChange(f func(cluster string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.changed = f
+}
+
+// OnNodeChange makes the registry call f when a node is new, lost or back, or its agent has restarted. It then does
+// not report that to the function of OnChange. f must not block.
+func (r *Registry) OnNodeChange(f func(node string)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.nodeChanged = f
+}
+
+func (r *Registry) tellOfNode(node string) {
+	r.mu.Lock()
+	changed := r.nodeChanged
+	r.mu.Unlock()
+	if changed == nil {
+		r.tell("")
+		return
+	}
+	changed(node)
 }
 
 func (r *Registry) tell(cluster string) {
@@ -140,7 +160,7 @@ func (r *Registry) noteIncarnation(info *api.NodeInfo) {
 	r.incarnations[info.GetName()] = info.GetIncarnation()
 	r.mu.Unlock()
 	if before != info.GetIncarnation() && (known || len(info.GetGuests()) == 0) { // it may have lost guests without a trace
-		r.tell("")
+		r.tellOfNode(info.GetName())
 	}
 	switch {
 	case !known:

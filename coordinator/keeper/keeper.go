@@ -73,6 +73,8 @@ type Keeper struct {
 	work   sync.WaitGroup // Add is called with mu locked, and not after Close has begun
 	mu     sync.Mutex
 	wakers map[post]chan struct{} // buffered 1; guarded by mu
+
+	interests map[string]interest // by cluster; guarded by mu
 }
 
 // duty is one kind of work for a cluster.
@@ -84,11 +86,13 @@ type duty struct {
 	begin func(k *Keeper, cluster string) func(context.Context) (next time.Time, err error)
 }
 
+const recoveryDuty = "recovery"
+
 var duties = []duty{
 	{"checkpoints", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&watch{Keeper: k, cluster: cluster}).look
 	}},
-	{"recovery", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	{recoveryDuty, time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&supervisor{Keeper: k, cluster: cluster}).look
 	}},
 }
@@ -104,7 +108,10 @@ type post struct{ cluster, duty string }
 // New returns a Keeper, which does nothing before Begin.
 func New(cfg Config) *Keeper {
 	ctx, cancel := context.WithCancel(cfg.Term.Context())
-	return &Keeper{Config: cfg, ctx: ctx, cancel: cancel, wakers: map[post]chan struct{}{}}
+	return &Keeper{
+		Config: cfg, ctx: ctx, cancel: cancel, wakers: map[post]chan struct{}{},
+		interests: map[string]interest{},
+	}
 }
 
 // Close ends all work of the keeper and waits until that has ended. If the term lasts long enough,
@@ -120,6 +127,7 @@ func (k *Keeper) Close() {
 func (k *Keeper) Begin() {
 	k.Term.OnRelease(k.Look)
 	k.Nodes.OnChange(k.Look)
+	k.Nodes.OnNodeChange(k.lookAtNode)
 	k.Term.Go(func() {
 		ctx := k.ctx
 		_ = wait.Until(ctx, turnRetry, func() (bool, error) {
@@ -235,6 +243,9 @@ func (k *Keeper) forget(at post, waker <-chan struct{}) bool {
 		return false
 	default:
 		delete(k.wakers, at)
+		if at.duty == recoveryDuty {
+			delete(k.interests, at.cluster)
+		}
 		return true
 	}
 }

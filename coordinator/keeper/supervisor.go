@@ -31,6 +31,7 @@ func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	if err != nil {
 		return next, err
 	}
+	s.noteInterest(c) // before the nodes are read, so that no change is missed
 	later := s.Clock.Now().Add(idle)
 	sp, err := spec.Stored(c.Name, c.Spec)
 	if err != nil || c.State == api.ClusterState_CLUSTER_STATE_STARTING || c.State == api.ClusterState_CLUSTER_STATE_STOPPING {
@@ -44,6 +45,11 @@ func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	}
 	now := s.Clock.Now()
 	d := recovery.Decide(c, sp, f, now)
+	if d.Record.Phase != c.Recovery.Phase {
+		decided := c
+		decided.Recovery = d.Record
+		s.noteInterest(decided)
+	}
 	switch err := s.note(ctx, c, sp, d.Record); {
 	case errors.Is(err, errChanged):
 		return now, nil

@@ -17,16 +17,22 @@ import (
 // so it may keep the file system busy for only a part of the time.
 const sweepRest = 9
 
+// firstSweep is when a leader sweeps although it has deleted nothing. Its predecessor may have left garbage, and on
+// a full file system no checkpoint succeeds that would lead to a deletion.
+const firstSweep = 5 * time.Minute
+
 // Sweep frees the data of deleted checkpoints until the keeper is closed. One sweep serves all clusters that have
 // deleted any since the last one. No operation waits for it.
 func (k *Keeper) Sweep(a *archive.Archive) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.spawn(func() {
-		reported := ""
+		reported, first := "", k.Clock.NewTimer(firstSweep)
+		defer first.Stop()
 		for rest := time.Duration(0); wait.For(k.ctx, rest) == nil; {
 			select {
 			case <-a.Garbage():
+			case <-first.Chan():
 			case <-k.ctx.Done():
 				return
 			}
@@ -47,10 +53,6 @@ func (k *Keeper) Sweep(a *archive.Archive) {
 	})
 }
 
-// takesPacksBack is a feature of all agents whose rounds take back the condemned packs that they need. It came with
-// the same release.
-const takesPacksBack = api.FeatureTopology
-
 // keepApart waits until nothing uses packs, and keeps it so until end is called, if the rounds of some agent would fail
 // beside a sweep. An operator's work then calls giveWay.
 func (k *Keeper) keepApart(giveWay context.CancelCauseFunc) (end func(), err error) {
@@ -61,7 +63,7 @@ func (k *Keeper) keepApart(giveWay context.CancelCauseFunc) (end func(), err err
 			return false, nil // no round begins without the store, and the space can wait
 		}
 		if !slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool {
-			return n.GetAlive() && !slices.Contains(n.GetFeatures(), takesPacksBack)
+			return n.GetAlive() && !slices.Contains(n.GetFeatures(), api.FeatureTopology)
 		}) {
 			return true, nil
 		}

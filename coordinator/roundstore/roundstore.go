@@ -107,7 +107,11 @@ func Decode(op store.Operation) (round.Record, error) {
 
 // Members returns the nodes of a round as recorded in the store.
 func (r *Records) Members(ctx context.Context, rec round.Record) ([]deploy.Node, error) {
-	infos, err := r.Store.Nodes(ctx)
+	names := make([]string, len(rec.Members))
+	for i, m := range rec.Members {
+		names[i] = string(m)
+	}
+	infos, err := r.Store.NodesNamed(ctx, names)
 	if err != nil {
 		return nil, fmt.Errorf("list nodes: %w", err)
 	}
