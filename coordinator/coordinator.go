@@ -344,7 +344,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	l.jobs = &job.Jobs{
 		Guard: c.guard(), Term: t, Nodes: l.nodes, Operations: l.operations, Archive: c.archive, Status: c.status,
 		History: l.history, Clock: c.cfg.Clock, Expiry: c.cfg.JobExpiry, Wake: func(cluster string) { l.keeper.Look(cluster) },
-		Limits: c.cfg.JobLimits, Begun: c.cfg.Clock.Now(),
+		Limits: c.cfg.JobLimits,
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,

@@ -22,9 +22,14 @@ func (a *Archive) Retain(ctx context.Context, c store.Cluster, keep prune.Retent
 //
 // Preconditions: nothing takes or reads checkpoints of the cluster.
 func (a *Archive) Discard(ctx context.Context, cluster string) error {
+	return a.DiscardSome(ctx, cluster, func(uint64) bool { return true })
+}
+
+// DiscardSome is like Discard for the checkpoints that match, whether they are intact or not.
+func (a *Archive) DiscardSome(ctx context.Context, cluster string, matches func(epoch uint64) bool) error {
 	return a.prune(ctx, cluster, prune.Retention{}, func(all []prune.Decision) {
-		for i := range all {
-			all[i].Keep = false
+		for i, d := range all {
+			all[i].Keep = !matches(d.Epoch)
 		}
 	})
 }

@@ -44,7 +44,6 @@ type Jobs struct {
 	Status     *status.Reader
 	History    *history.History
 	Clock      clockwork.Clock
-	Begun      time.Time            // by Clock, when the term began; zero: steps of the clock are not noticed
 	Expiry     time.Duration        // after which a cluster that no job has is deleted
 	Wake       func(cluster string) // makes the keeper call Tend
 	Limits     Limits
@@ -52,6 +51,7 @@ type Jobs struct {
 	index index
 	usage usageCache
 	turns turns
+	waits waits
 }
 
 // BeginAttempt gives the calling job its cluster and lets it run. It may be repeated.
@@ -68,7 +68,7 @@ func (j *Jobs) BeginAttempt(ctx context.Context, req *api.BeginAttemptRequest, p
 		return nil, err
 	}
 	peer, _ := identity.PeerFromContext(ctx) // caller has checked it
-	a := applicant{Job: caller, req: req, spec: s, node: peer.Node}
+	a := applicant{Job: caller, req: req, spec: s, node: peer.Node, arrived: j.Clock.Now()}
 	if a.nodes, err = j.nodesOf(ctx, a); err != nil {
 		return nil, err
 	}
@@ -90,6 +90,8 @@ type applicant struct {
 	spec  *spec.Spec
 	node  string          // from which it calls
 	nodes inventory.Nodes // that it has
+
+	arrived time.Time
 }
 
 // bringUp lets the cluster run that an attempt has taken.
@@ -219,6 +221,7 @@ func (j *Jobs) release(ctx context.Context, c store.Cluster, void bool) error {
 		}
 		if now.Job.Void = now.Job.Void || void; now.Job.Runs() {
 			now.Job.Ended = j.Clock.Now()
+			j.waits.restart(c.Name, now.Job.Ended)
 		}
 		return nil
 	})

@@ -70,7 +70,9 @@ func (j *Jobs) checkLimits(ctx context.Context, a applicant) error {
 		return fault.WithHint(fault.New(fault.Denied, "user %d has %d clusters, and the site allows %d",
 			a.GetUid(), len(others), j.Limits.Clusters), freeing)
 	}
-	err = j.checkRepository(ctx, a.GetUid(), others)
+	if err = j.checkRepository(ctx, a.GetUid(), others); fault.ClassOf(err) == fault.NoSpace {
+		err = j.makeRoom(ctx, a.GetUid(), others)
+	}
 	if fault.ClassOf(err) == fault.NoSpace {
 		return fault.WithHint(fault.Wrap(fault.Denied, err, ""), freeing)
 	}
@@ -145,15 +147,23 @@ func (j *Jobs) AdmitCheckpoint(ctx context.Context, cluster string) error {
 	}
 	// Old checkpoints are deleted a while after a new one, so the excess may be over by now.
 	if s, err := spec.Stored(c.Name, c.Spec); err == nil && !s.Policies.Checkpoint.Keep.IsZero() {
-		_ = j.Operations.Retain(ctx, cluster) // the history has its error
+		_ = inTurn(ctx, func() error { return j.Operations.Retain(ctx, cluster) }) // the history has its error
 	}
-	for _, c := range all {
-		j.usage.forget(c.Name)
-	}
-	if err = j.checkRepository(ctx, c.Job.UID, all); fault.ClassOf(err) != fault.NoSpace {
+	if err = j.makeRoom(ctx, c.Job.UID, all); fault.ClassOf(err) != fault.NoSpace {
 		return err
 	}
 	return fault.WithHint(err, "keep fewer checkpoints, or let another job finish")
+}
+
+// makeRoom deletes the checkpoints that a user has given up, and then does checkRepository with new counts.
+func (j *Jobs) makeRoom(ctx context.Context, uid uint32, all []store.Cluster) error {
+	for _, c := range all {
+		if u, err := j.usageOf(ctx, c); err == nil && u.givenUp {
+			_ = inTurn(ctx, func() error { return j.deleteGivenUp(ctx, c) }) // otherwise they still count
+		}
+		j.usage.forget(c.Name)
+	}
+	return j.checkRepository(ctx, uid, all)
 }
 
 // checkRepository returns an error of class no-space if the checkpoints of a user's clusters exceed a limit.
@@ -185,6 +195,7 @@ func (j *Jobs) checkRepository(ctx context.Context, uid uint32, all []store.Clus
 type usage struct {
 	checkpoints int
 	bytes       uint64
+	givenUp     bool // some of them
 
 	epoch   uint64    // of the cluster when it was counted
 	counted time.Time // and the time
@@ -193,7 +204,7 @@ type usage struct {
 // usageAge is for how long a count is used. It is too high if checkpoints have been deleted since.
 const usageAge = time.Minute
 
-// usageOf counts the checkpoints of a cluster, without those that its job has given up.
+// usageOf counts the checkpoints of a cluster, unless all of them are about to be deleted.
 func (j *Jobs) usageOf(ctx context.Context, c store.Cluster) (usage, error) {
 	u, known := j.usage.get(c.Name)
 	switch {
@@ -209,9 +220,8 @@ func (j *Jobs) usageOf(ctx context.Context, c store.Cluster) (usage, error) {
 		return u, err
 	}
 	for _, k := range list.GetCheckpoints() {
-		if k.GetEpoch() >= c.Job.Oldest {
-			u.checkpoints, u.bytes = u.checkpoints+1, u.bytes+k.GetNonZeroBytes()
-		}
+		u.checkpoints, u.bytes = u.checkpoints+1, u.bytes+k.GetNonZeroBytes()
+		u.givenUp = u.givenUp || givenUp(c)(k.GetEpoch())
 	}
 	if settled {
 		j.usage.put(c.Name, u)

@@ -95,14 +95,22 @@ func (j *Jobs) take(ctx context.Context, a applicant) (store.Cluster, error) {
 // claimBudget is how long an attempt waits for other work on its cluster, such as the stop of earlier guests.
 const claimBudget = 3 * time.Second
 
-func (j *Jobs) claim(ctx context.Context, a applicant) (release func(), err error) {
+// inTurn repeats work that is refused as busy, for at most claimBudget.
+func inTurn(ctx context.Context, work func() error) error {
 	asked := time.Now()
-	err = wait.Backoff(ctx, 5*time.Millisecond, inventory.Pause, func() (_ bool, err error) {
-		release, err = j.Term.Claim(ctx, a.spec.Name, term.Work{Text: "beginning of " + a.Text()})
+	return wait.Backoff(ctx, 5*time.Millisecond, inventory.Pause, func() (bool, error) {
+		err := work()
 		if fault.ClassOf(err) == fault.Busy && time.Since(asked) < claimBudget {
 			return false, nil
 		}
 		return true, err
+	})
+}
+
+func (j *Jobs) claim(ctx context.Context, a applicant) (release func(), err error) {
+	err = inTurn(ctx, func() (err error) {
+		release, err = j.Term.Claim(ctx, a.spec.Name, term.Work{Text: "beginning of " + a.Text()})
+		return err
 	})
 	return release, err
 }
@@ -146,11 +154,15 @@ func (j *Jobs) rivalNodes(ctx context.Context, c store.Cluster, a applicant) (in
 // mayTake decides whether an attempt may take a cluster from the one that had it last, whose nodes are seen.
 func (a applicant) mayTake(c store.Cluster, seen inventory.Nodes) error {
 	holder, same := c.Job.API(), c.Job.Of(a.Job, a.req.GetOrigin())
+	// The number of an attempt is the time of its beginning. One from the future says nothing about the order.
+	later, misdated := same && holder.GetAttempt() > a.GetAttempt(), holder.GetAttempt() > uint64(a.arrived.UnixMilli())
 	switch {
 	case holder.GetUid() != a.GetUid():
 		return fault.New(fault.Denied, "cluster %s does not belong to user %d", c.Name, a.GetUid())
-	case same && holder.GetAttempt() > a.GetAttempt():
+	case later && !misdated:
 		return fault.New(fault.Denied, "a later attempt of %s has taken cluster %s", a.Text(), c.Name)
+	case later && c.Job.Runs():
+		return fault.New(fault.Busy, "another attempt of %s still has cluster %s", a.Text(), c.Name)
 	case same || !c.Job.Runs():
 		return nil
 	case slices.ContainsFunc(seen, func(v *inventory.Node) bool { return v.Alive && v.Info.Hosts(holder) }):

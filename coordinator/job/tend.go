@@ -2,6 +2,7 @@ package job
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 const (
 	// lookEvery is the pause between two looks whether an attempt is still on its nodes.
 	lookEvery = 30 * time.Second
-	// deleteRetry is the pause before a deletion that had to wait for its turn is tried again.
+	// deleteRetry is the pause before a deletion is tried again that has failed, or had to wait for its turn.
 	deleteRetry = 10 * time.Second
 )
 
@@ -25,9 +26,12 @@ const (
 // left its nodes, stops its guests, and deletes the cluster when its work is done or no job has wanted it for long.
 func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err error) {
 	c, err := j.Store.Cluster(ctx, cluster)
-	now, expiry := j.Clock.Now(), j.expiry(c.Job)
+	now := j.Clock.Now()
 	broken := c.State == api.ClusterState_CLUSTER_STATE_BROKEN // a lost node may still have guests
 	switch {
+	case errors.Is(err, store.ErrNotFound):
+		j.waits.forget(cluster)
+		return now, err
 	case err != nil:
 		return now, err
 	case c.Job.ID == "": // an earlier version has let an operator choose this name
@@ -40,17 +44,16 @@ func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err er
 	case !atRest(c), broken && j.nodesAreBack(c):
 		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
 	case c.Job.Void:
-		if err := j.discard(ctx, c); fault.ClassOf(err) != fault.Busy {
+		if err := j.discard(ctx, c); err == nil || errors.Is(err, store.ErrNotFound) {
 			return now, err
 		}
-		return now.Add(deleteRetry), nil
-	case now.Before(expiry) && broken:
-		return now.Add(lookEvery), nil
-	case now.Before(expiry):
-		return expiry, nil
-	default:
-		return now, j.release(ctx, c, true)
+		return now.Add(deleteRetry), nil // the history has the error
 	}
+	pause, err := j.expire(ctx, c)
+	if broken {
+		pause = min(pause, lookEvery)
+	}
+	return now.Add(pause), err
 }
 
 func (j *Jobs) nodesAreBack(c store.Cluster) bool {

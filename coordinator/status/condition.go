@@ -94,6 +94,9 @@ func (r *Reader) RefuseEnded(ctx context.Context, c store.Cluster) error {
 // WayForward describes what an operator can do about a cluster whose guests have ended.
 func (r *Reader) WayForward(ctx context.Context, cluster string) string {
 	afresh := fmt.Sprintf("`fermata cluster stop %s` and then `fermata cluster start %s` to boot it afresh", cluster, cluster)
+	if store.IsJobCluster(cluster) { // nobody else can start it
+		afresh = "a new job with --fresh to boot it afresh"
+	}
 	newest := r.cfg.Archive.Newest(ctx, cluster)
 	if newest == "" {
 		return "it has no checkpoint; use " + afresh

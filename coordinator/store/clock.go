@@ -5,8 +5,6 @@ import "time"
 // SetBack corrects the times from which pauses are counted, if any of them is in the future: the clock has been set
 // back, or that of an earlier leader was ahead. Such a pause would not end. It keeps their order, and reports whether
 // it has changed any.
-//
-// The end of a job stays as it is. If the clock is wrong now, its checkpoints would expire once the clock is right.
 func (c *Cluster) SetBack(now time.Time) (changed bool) {
 	times := []*time.Time{
 		&c.Checkpoints.Last, &c.Checkpoints.Tried, &c.Recovery.Tried, &c.Recovery.Noticed, &c.Recovery.Refused,

@@ -17,6 +17,9 @@ type Job struct {
 	After   uint64    `json:"after,omitempty"` // last epoch of the cluster before the attempt began
 	Ended   time.Time `json:"ended,omitzero"`  // zero while it runs
 
+	// Waited is how long leaders have measured since it has ended. It lags by up to a few hours.
+	Waited time.Duration `json:"waited,omitempty"`
+
 	Origin string `json:"origin,omitempty"` // the batch system that has chosen ID; empty: unknown
 	Node   string `json:"node,omitempty"`   // from which the attempt has taken the cluster; empty: unknown
 	Fresh  string `json:"fresh,omitempty"`  // ID of the latest job that has asked for a fresh start
