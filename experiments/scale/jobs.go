@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/wait"
 )
@@ -29,6 +32,9 @@ const (
 	jobPoll     = 2 * time.Second // as in fermata job run
 	// mostKept is what jobs keep by default, and the checkpoint that has just been taken.
 	mostKept = 2 + 1
+	// rareHeartbeats lets nodes register only when a job begins. Heartbeats cost the same with any number of jobs,
+	// but so much that their noise would hide the work for a few jobs.
+	rareHeartbeats = "node_lease_ttl: 1h\n"
 )
 
 // jobsRow describes jobs that all start, poll, take automatic checkpoints, finish and are deleted.
@@ -36,7 +42,7 @@ type jobsRow struct {
 	Nodes       int `json:"nodes"`
 	Jobs        int `json:"jobs"`
 	Checkpoints int `json:"checkpoints"` // of all jobs
-	Troubles    int `json:"troubles"`    // checkpoints that failed or were missed, and deletions that were late
+	Troubles    int `json:"troubles"`    // calls and checkpoints that failed, missed checkpoints, late deletions
 	MostKept    int `json:"most_kept"`   // checkpoints that one job has had in the repository at a time
 
 	StartS   result.Sample `json:"start_s"`
@@ -45,6 +51,7 @@ type jobsRow struct {
 	// The coordinator's processor time includes etcd. That of a job is what exceeds the idle site's.
 	IdleCPUPercent float64 `json:"idle_cpu_percent"`
 	CPUMSPerJob    float64 `json:"cpu_ms_per_job"`
+	DoubtMSPerJob  float64 `json:"doubt_ms_per_job"` // from the difference between the idle site before and after
 	PeakMiB        float64 `json:"peak_mib"`
 }
 
@@ -55,6 +62,7 @@ func runJobs(ctx context.Context, o options, newSite func(i, nodes int) *site, s
 	}
 	for i, jobs := range o.jobs {
 		b := &batch{site: newSite(i, o.nodes[len(o.nodes)-1]), options: o}
+		b.settings = rareHeartbeats
 		b.row = jobsRow{Nodes: b.site.nodes, Jobs: jobs}
 		if err := b.with(ctx, func() error { return b.measure(ctx) }); err != nil {
 			return fmt.Errorf("%d jobs: %w", jobs, err)
@@ -103,15 +111,14 @@ func (b *batch) record(change func(*jobsRow)) {
 }
 
 func (b *batch) measure(ctx context.Context) error {
-	settle, period := b.options.lasts/6, b.options.lasts/3
+	settle := b.options.interval / 4
 	if err := wait.For(ctx, settle); err != nil { // the first registrations still have effects
 		return err
 	}
-	without, err := b.cpu(func() error { return wait.For(ctx, period) })
+	before, err := b.idle(ctx)
 	if err != nil {
 		return err
 	}
-	idle := without.Seconds() / period.Seconds() // of one processor
 	jobs, begun := b.row.Jobs, time.Now()
 	used, err := b.cpu(func() error {
 		g, running := errgroup.WithContext(ctx)
@@ -135,11 +142,24 @@ func (b *batch) measure(ctx context.Context) error {
 		return err
 	}
 	took := time.Since(begun)
+	after, err := b.idle(ctx)
+	if err != nil {
+		return err
+	}
+	idle := (before + after) / 2
 	b.row.IdleCPUPercent = 100 * idle
 	b.row.CPUMSPerJob = (result.Milliseconds(used) - idle*result.Milliseconds(took)) / float64(jobs)
-	b.note("%d jobs: %.0f ms for each", jobs, b.row.CPUMSPerJob)
+	b.row.DoubtMSPerJob = math.Abs(after-before) / 2 * result.Milliseconds(took) / float64(jobs)
+	b.note("%d jobs: %.0f ± %.0f ms for each", jobs, b.row.CPUMSPerJob, b.row.DoubtMSPerJob)
 	b.row.PeakMiB, err = result.MemoryMiB(b.coordinator.Process.Pid, "VmHWM")
 	return err
+}
+
+// idle returns the share of a processor that the coordinator uses without jobs.
+func (b *batch) idle(ctx context.Context) (float64, error) {
+	begun := time.Now()
+	used, err := b.cpu(func() error { return wait.For(ctx, b.options.interval/2) })
+	return used.Seconds() / time.Since(begun).Seconds(), err
 }
 
 // batchJob is one job with its connection to the coordinator.
@@ -171,11 +191,15 @@ func (b *batch) runJob(ctx context.Context, i int) (err error) {
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	j.OperatorClient = api.NewOperatorClient(conn)
 	asked := time.Now()
-	_, err = follow(j.BeginAttempt(ctx, &api.BeginAttemptRequest{
+	req := &api.BeginAttemptRequest{
 		Key: attempt.GetId(), Fresh: true, Nodes: uint32(len(j.on)), Every: b.options.interval.String(),
 		SpecYaml: fmt.Appendf(nil, "name: job\nguests: [{count: %d, prefix: g, memory: 16MiB, kernel: /k}]\n"+
 			"placement: {anti_affinity: required}\n", len(j.on)),
-	}))
+	}
+	err = j.call(ctx, func() error {
+		_, err := follow(j.BeginAttempt(ctx, req))
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -184,6 +208,24 @@ func (b *batch) runJob(ctx context.Context, i int) (err error) {
 		return err
 	}
 	return j.finish(ctx)
+}
+
+// call repeats a call while the coordinator is unavailable, as a job does. That counts as a trouble.
+func (j batchJob) call(ctx context.Context, do func() error) error {
+	asked, counted := time.Now(), false
+	return wait.Until(ctx, jobPoll, func() (bool, error) {
+		err := do()
+		passing := []fault.Class{fault.Unavailable, fault.Unknown, fault.Deadline, fault.Busy}
+		if !slices.Contains(passing, fault.ClassOf(err)) || time.Since(asked) > budget {
+			return true, err
+		}
+		if !counted {
+			counted = true
+			j.note("%s: %v", j.cluster, err)
+			j.record(func(r *jobsRow) { r.Troubles++ })
+		}
+		return false, nil
+	})
 }
 
 // delegate returns the certificate of a job, which its first node signs.
@@ -201,7 +243,11 @@ func (j batchJob) work(ctx context.Context) error {
 	var seen *api.ScheduleStatus
 	begun := time.Now()
 	return wait.Until(ctx, min(jobPoll, j.options.interval/2), func() (bool, error) {
-		c, err := j.GetCluster(ctx, &api.GetClusterRequest{Name: j.cluster})
+		var c *api.Cluster
+		err := j.call(ctx, func() (err error) {
+			c, err = j.GetCluster(ctx, &api.GetClusterRequest{Name: j.cluster})
+			return err
+		})
 		if err != nil {
 			return false, err
 		}
@@ -239,10 +285,14 @@ func (j batchJob) kept(ctx context.Context) (int, error) {
 // finish ends the job with success, and waits until its checkpoints are deleted.
 func (j batchJob) finish(ctx context.Context) error {
 	asked := time.Now()
-	if _, err := j.EndAttempt(ctx, &api.EndAttemptRequest{Finished: true}); err != nil {
+	err := j.call(ctx, func() error {
+		_, err := j.EndAttempt(ctx, &api.EndAttemptRequest{Finished: true})
+		return err
+	})
+	if err != nil {
 		return err
 	}
-	err := labrun.Poll(ctx, budget, "its checkpoints to be deleted", func() (bool, error) {
+	err = labrun.Poll(ctx, budget, "its checkpoints to be deleted", func() (bool, error) {
 		kept, err := j.kept(ctx)
 		return kept == 0, err
 	})

@@ -46,8 +46,8 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.IntVar(&o.restarts, "restarts", 3, "number of restarts of the coordinator")
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
 	jobs := fs.String("jobs", "", "measure this `list` of numbers of batch jobs instead, on the last number of nodes")
-	fs.DurationVar(&o.interval, "interval", 30*time.Second, "`time` between two checkpoints of a job")
-	fs.DurationVar(&o.lasts, "for", 4*time.Minute, "`time` for which each job runs")
+	fs.DurationVar(&o.interval, "interval", 20*time.Second, "`time` between two checkpoints of a job")
+	fs.DurationVar(&o.lasts, "for", 80*time.Second, "`time` for which each job runs")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if o.quick {
 			*nodes, o.n, o.restarts = "10", 2, 1

@@ -27,6 +27,7 @@ import (
 type site struct {
 	dir, program string
 	nodes        int
+	settings     string // more lines for the coordinator's configuration
 	note         func(format string, args ...any)
 
 	traffic     traffic
@@ -107,8 +108,8 @@ func (s *site) configure() error {
 		return err
 	}
 	return os.WriteFile(s.path("coordinator.yaml"), fmt.Appendf(nil,
-		"listen: [%q]\nrepository: %q\ncertificate: %q\nkey: %q\nca: %q\netcd: {embedded: %q}\ntimeouts: {status: 30s}\n",
-		s.address(), s.path("repository"), f.Cert, f.Key, f.CA, s.path("etcd")), 0o600)
+		"listen: [%q]\nrepository: %q\ncertificate: %q\nkey: %q\nca: %q\netcd: {embedded: %q}\ntimeouts: {status: 30s}\n%s",
+		s.address(), s.path("repository"), f.Cert, f.Key, f.CA, s.path("etcd"), s.settings), 0o600)
 }
 
 func (s *site) dial() (*grpc.ClientConn, error) {
