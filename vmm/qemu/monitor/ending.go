@@ -67,6 +67,11 @@ func (m *Monitor) noteEvent(event qmp.Event) {
 		why, kind = endings["guest-panic"], vmm.Panicked
 	case event.Name == "WATCHDOG" && data.Action == "poweroff":
 		why, kind = "it hung, and its watchdog device has ended it", vmm.Hung
+	case event.Name == "RESET": // with -no-shutdown, the guest may get another life
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.ending, m.kind = "", vmm.Exited
+		return
 	default:
 		return
 	}
