@@ -36,6 +36,7 @@ import (
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/vmm/qemu/probe"
+	"fermata/vmm/yama"
 )
 
 // exitBudget bounds a clean exit: the end of rounds, the wait for a call that still holds a
@@ -120,6 +121,9 @@ func (a *Agent) assemble(p parts) {
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
 		Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
+	}
+	if err := yama.Check(); err != nil {
+		a.log.Error("no checkpoint will work on this node", "error", err)
 	}
 	a.keeper = lifecycle.New(lifecycle.Config{
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,

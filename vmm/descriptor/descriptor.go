@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/vmm/yama"
 )
 
 // With calls use with the descriptor of c and returns its error. The descriptor stays open
@@ -62,7 +64,7 @@ func Take(pid, fd int) (int, error) {
 	}
 	defer unix.Close(pidfd)
 	taken, err := unix.PidfdGetfd(pidfd, fd, 0)
-	return taken, os.NewSyscallError("pidfd_getfd", err)
+	return taken, yama.Explain(os.NewSyscallError("pidfd_getfd", err))
 }
 
 // Readable waits until fd is readable or has hung up, but at most for limit, and reports whether it

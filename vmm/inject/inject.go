@@ -30,6 +30,7 @@ import (
 
 	"fermata/vmm/descriptor"
 
+	"fermata/vmm/yama"
 	"golang.org/x/sys/unix"
 )
 
@@ -142,9 +143,8 @@ func forbidden(pid int) error {
 			return fmt.Errorf("%w: it is already traced by process %s; end that process (a debugger or strace)", ErrForbidden, tracer)
 		}
 	}
-	scope, err := os.ReadFile("/proc/sys/kernel/yama/ptrace_scope")
-	if s := strings.TrimSpace(string(scope)); err == nil && s == "3" {
-		return fmt.Errorf("%w: kernel.yama.ptrace_scope is 3; configure a lower value and reboot", ErrForbidden)
+	if err := yama.Check(); err != nil {
+		return fmt.Errorf("%w: %w", ErrForbidden, err)
 	}
 	return fmt.Errorf("%w: run as root or with CAP_SYS_PTRACE", ErrForbidden)
 }

@@ -19,6 +19,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/descriptor"
+	"fermata/vmm/yama"
 )
 
 // Process is a process that is being watched until it ends.
@@ -223,7 +224,7 @@ func (p *Process) TakeFile(fd int, name string) (*os.File, error) {
 	taken := -1
 	if err := descriptor.With(p.pidfd, func(pidfd int) (err error) {
 		taken, err = unix.PidfdGetfd(pidfd, fd, 0)
-		return os.NewSyscallError("pidfd_getfd", err)
+		return yama.Explain(os.NewSyscallError("pidfd_getfd", err))
 	}); err != nil {
 		return nil, err
 	}

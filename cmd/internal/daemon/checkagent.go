@@ -26,6 +26,7 @@ import (
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
 	"fermata/vmm/qemu/probe"
+	"fermata/vmm/yama"
 )
 
 // CheckAgent reads the configuration of an agent as its start would, and tries what it names. It changes nothing.
@@ -54,6 +55,9 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.memory(f)
 	c.qemu(ctx, f)
 	c.bridges(f.Bridges)
+	if err := yama.Check(); err != nil {
+		c.add("ptrace", "", err)
+	}
 	return c
 }
 

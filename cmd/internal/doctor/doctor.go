@@ -177,7 +177,7 @@ func (m machine) checks() []check {
 		{"qemu", true, m.qemu},
 		{"kvm", false, m.kvm},
 		{"userfaultfd", false, quick(m.userfaultfd)},
-		{"ptrace", false, quick(m.ptrace)},
+		{"ptrace", true, quick(m.ptrace)},
 		{"pidfd-getfd", false, quick(pidfdGetfd)},
 		{"shared-memory", true, quick(m.sharedMemory)},
 		{"huge-pages", false, quick(m.hugePages)},

@@ -56,7 +56,8 @@ func (m machine) ptrace() finding {
 		}
 		return fail("run as root, or set kernel.yama.ptrace_scope=0", "yama scope %s", scope)
 	default:
-		return fail("set kernel.yama.ptrace_scope to 0 or 1 and reboot: a scope of 3 cannot be lowered", "yama scope %s", scope)
+		return fail("set kernel.yama.ptrace_scope to 0 or 1 and reboot: a scope of 3 cannot be lowered",
+			"yama scope %s keeps even root from reading QEMU's memory, so no checkpoint works", scope)
 	}
 }
 

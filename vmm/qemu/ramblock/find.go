@@ -13,6 +13,7 @@ import (
 	"fermata/vmm"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/uffd"
+	"fermata/vmm/yama"
 )
 
 // find lists the machine's blocks with their addresses in QEMU's process, and the mappings of
@@ -67,7 +68,7 @@ func findHosts(ctx context.Context, mon *monitor.Monitor, blocks []Block, maps [
 	known.host = host - v.offset
 	mem, err := os.Open(fmt.Sprintf("/proc/%d/mem", mon.PID()))
 	if err != nil {
-		return err
+		return yama.Explain(err)
 	}
 	defer mem.Close()
 	// The records are allocated by malloc on QEMU's main thread, which uses the heap segment.

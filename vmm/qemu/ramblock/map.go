@@ -8,6 +8,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/qemu/monitor"
+	"fermata/vmm/yama"
 )
 
 // Map holds the addresses of a machine's blocks in QEMU's process, and reads them there.
@@ -24,7 +25,7 @@ func Find(ctx context.Context, mon *monitor.Monitor) (*Map, error) {
 	}
 	mem, err := os.Open(fmt.Sprintf("/proc/%d/mem", mon.PID()))
 	if err != nil {
-		return nil, err
+		return nil, yama.Explain(err)
 	}
 	return &Map{mem: mem, blocks: blocks}, nil
 }
