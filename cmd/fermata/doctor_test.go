@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -71,13 +72,14 @@ func TestDoctor_ThatIsKilledLeavesNoGuest(t *testing.T) {
 	if err := errors.Join(os.Mkdir(head.file("state"), 0o700), cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
+	kill := sync.OnceFunc(func() {
 		if err := cmd.Process.Kill(); err != nil || cmd.Wait() == nil {
 			t.Errorf("the doctor has ended by itself: %v", err)
 		}
 		// The data plane runs for as long as a guest does.
 		waittest.Until(t, 2*time.Minute, "nothing is left", func() bool { return len(runningIn(t, head)) == 0 })
 	})
+	t.Cleanup(kill)
 	waittest.Until(t, 2*time.Minute, "the guest runs", func() bool {
 		consoles, _ := filepath.Glob(head.file("state/doctor*/state/guests/*/console*")) // well-formed
 		return slices.ContainsFunc(consoles, func(path string) bool {
@@ -85,6 +87,20 @@ func TestDoctor_ThatIsKilledLeavesNoGuest(t *testing.T) {
 			return strings.Contains(string(output), "#")
 		})
 	})
+	kill()
+
+	var agent config.Agent
+	if err := config.Read(head.file("agent.yaml"), &agent); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(playProgram, "1")
+	head.edit(t, "agent.yaml", "cgroup:", "qemu_user: no-such-user\ncgroup:") // ends the next trial early
+	report(t, fault.Unavailable, "doctor", "--dir", string(head))
+	for _, dir := range []string{agent.StateDir, filepath.Dir(agent.MemoryDir)} {
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("the next doctor has left %v in %s (%v)", left, dir, err)
+		}
+	}
 }
 
 func TestDoctor_TakesAGuestThroughItsLife(t *testing.T) {

@@ -43,6 +43,8 @@ type site struct {
 	dir, memoryDir string
 	guestMiB       int64
 	daemons        []*process
+	made           []*scratchDir
+	leftovers      error // why the files of an earlier trial could not be removed
 }
 
 // process is a daemon of a site.
@@ -77,13 +79,15 @@ func (s *site) create(ctx context.Context) (err error) {
 	if info, err := os.Stat(s.agent.StateDir); err == nil && info.IsDir() {
 		parent = s.agent.StateDir
 	}
-	if s.dir, err = os.MkdirTemp(parent, "doctor"); err != nil {
+	if parent, err = typed.Abs(cmp.Or(parent, os.TempDir())); err != nil {
 		return err
 	}
-	if s.dir, err = typed.Abs(s.dir); err != nil {
+	memoryParent := Existing(cmp.Or(s.agent.MemoryDir, shmDir))
+	s.leftovers = errors.Join(removeAbandoned(ctx, parent), removeAbandoned(ctx, memoryParent))
+	if s.dir, err = s.makeDir(parent); err != nil {
 		return err
 	}
-	if s.memoryDir, err = os.MkdirTemp(Existing(cmp.Or(s.agent.MemoryDir, shmDir)), "fermata-doctor"); err != nil {
+	if s.memoryDir, err = s.makeDir(memoryParent); err != nil {
 		return err
 	}
 	var fs unix.Statfs_t
@@ -110,6 +114,16 @@ func (s *site) create(ctx context.Context) (err error) {
 		return err
 	}
 	return errors.Join(s.configureCoordinator(), s.configureAgent())
+}
+
+// makeDir returns a new directory below parent, which Close removes.
+func (s *site) makeDir(parent string) (string, error) {
+	d, err := newScratchDir(parent)
+	if err != nil {
+		return "", err
+	}
+	s.made = append(s.made, d)
+	return d.path, nil
 }
 
 func (s *site) configureCoordinator() error {
@@ -202,6 +216,10 @@ func (s *site) start(name string, args ...string) error {
 	cmd.Args = append(cmd.Args, args...)
 	// The group also keeps the daemon's process ID from being used again before the signal is sent.
 	cmd.Stdin, cmd.Stderr, cmd.SysProcAttr = theirs, log, &syscall.SysProcAttr{Setpgid: true}
+	cmd.ExtraFiles = []*os.File{nil} // the script uses descriptor 3
+	for _, d := range s.made {       // so that no doctor removes it before the daemon has ended its guest
+		cmd.ExtraFiles = append(cmd.ExtraFiles, d.mark)
+	}
 	if err := errors.Join(cmd.Start(), theirs.Close(), log.Close()); cmd.Process == nil {
 		return errors.Join(err, tether.Close())
 	}
@@ -246,5 +264,8 @@ func (s *site) Close() error {
 		defer cancel()
 		errs = append(errs, nodeagent.EndHelpers(ctx, s.path("state")))
 	}
-	return errors.Join(append(errs, os.RemoveAll(s.dir), os.RemoveAll(s.memoryDir))...)
+	for _, d := range s.made {
+		errs = append(errs, d.Close())
+	}
+	return errors.Join(append(errs, s.leftovers)...)
 }

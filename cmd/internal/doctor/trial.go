@@ -83,7 +83,7 @@ func (m machine) try(ctx context.Context) (checks []Check) {
 			err = t.conn.Close()
 		}
 		if err := errors.Join(err, t.site.Close()); err != nil {
-			left := warn("remove what is left in "+t.site.dir, "%s", text.OneLine(err))
+			left := warn("remove what is left of the trial by hand", "%s", text.OneLine(err))
 			checks = append(checks, left.check("clean-up", false))
 		}
 	}()
@@ -94,7 +94,7 @@ func (m machine) try(ctx context.Context) (checks []Check) {
 		remedy   string
 	}{
 		{checkLaunch, true, t.launch, "fix the other checks first; the settings qemu, qemu_user and memory_dir matter here"},
-		{checkCheckpoint, true, t.checkpoint, "if the check ptrace passes, suspect the build of QEMU, SELinux or AppArmor"},
+		{checkCheckpoint, true, t.checkpoint, "suspect the build of QEMU, SELinux or AppArmor"},
 		{checkLiveMemory, false, t.liveMemory, ""},
 		{checkLiveDisks, false, t.liveDisks, ""},
 		{checkRestart, true, t.restart, "this QEMU cannot load what it has saved; try another build of it"},

@@ -1,0 +1,41 @@
+package doctor
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+func TestRemoveAbandoned_SparesOtherDirectories(t *testing.T) {
+	parent := t.TempDir()
+	used, err1 := newScratchDir(parent)
+	abandoned, err2 := newScratchDir(parent)
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	foreign := filepath.Join(parent, scratchPrefix+"1")
+	err := errors.Join(os.Mkdir(foreign, 0o700), os.Mkdir(filepath.Join(abandoned.path, "state"), 0o700),
+		abandoned.mark.Close(), removeAbandoned(t.Context(), parent))
+	left, _ := filepath.Glob(parent + "/*") // well-formed
+	if want := slices.Sorted(slices.Values([]string{used.path, foreign})); err != nil || !slices.Equal(left, want) {
+		t.Errorf("left %q, %v; want %q", left, err, want)
+	}
+	if err := used.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRun_FailsWithoutAnyTracing(t *testing.T) {
+	root := t.TempDir()
+	dir := filepath.Join(root, "proc/sys/kernel/yama")
+	err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "ptrace_scope"), []byte("3\n"), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	report, err := Run(t.Context(), Config{Root: root, QEMU: filepath.Join(root, "none")})
+	if err != nil || !slices.Contains(report.Failed(), "ptrace") {
+		t.Errorf("the required checks %q have failed (%v), want ptrace among them", report.Failed(), err)
+	}
+}
