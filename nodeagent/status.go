@@ -67,7 +67,7 @@ func support(info probe.Info, processors []*api.Processor) *api.QEMUSupport {
 	if len(info.MachineTypes) == 0 {
 		return nil // QEMU could not be probed
 	}
-	out := &api.QEMUSupport{CpuModels: info.CPUModels, Processors: processors}
+	out := &api.QEMUSupport{CpuModels: info.CPUModels, Processors: processors, CpuFlags: strings.Join(info.CPUFlags, " ")}
 	for _, m := range info.MachineTypes {
 		if strings.HasPrefix(m, "pc-") {
 			out.MachineTypes = append(out.MachineTypes, m)

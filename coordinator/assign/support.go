@@ -53,10 +53,21 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 	if model, _, _ := strings.Cut(g.CPU, ","); !g.OpenCPU && model != spec.HostCPU {
 		lack("CPU model", model, can.GetCpuModels(), text.Closest)
 	}
+	for _, flag := range strings.Split(g.CPU, ",")[1:] {
+		// The quick test comes first, because this runs for each guest and each node.
+		if known := can.GetCpuFlags(); known != "" && !strings.Contains(flag, "=") && !hasWord(known, flag[1:]) {
+			lack("CPU flag", flag[1:], strings.Fields(known), text.Closest)
+		}
+	}
 	if len(lacks) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("QEMU %s of node %s does not support %s", node.GetQemuVersion(), node.GetName(), strings.Join(lacks, " and "))
+}
+
+// hasWord reports whether a list that is separated by spaces contains word.
+func hasWord(list, word string) bool {
+	return strings.Contains(list, " "+word+" ") || strings.HasPrefix(list, word+" ") || strings.HasSuffix(list, " "+word)
 }
 
 // closestMachine returns the known machine type of the same family with the closest

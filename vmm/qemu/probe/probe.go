@@ -33,6 +33,7 @@ type Info struct {
 	MachineTypes []string          // without aliases, sorted
 	Aliases      map[string]string // alias to machine type
 	CPUModels    []string          // sorted
+	CPUFlags     []string          // that -cpu can turn on or off, sorted; empty if unknown
 	HasXenSave   bool              // has the command xen-save-devices-state
 	HasDgram     bool              // supports -netdev dgram
 	HasSandbox   bool              // supports -sandbox, which requires a build with seccomp
@@ -62,7 +63,7 @@ func fileOf(path string) (binaryFile, error) {
 // binary has not changed since, Binary returns known. Otherwise it runs the binary without a
 // machine, which takes tens of milliseconds.
 func Binary(ctx context.Context, name string, known *Info) (Info, error) {
-	path, err := find(name)
+	path, err := find(name, rhelBinary)
 	if err != nil {
 		return Info{}, err
 	}
@@ -181,6 +182,7 @@ func (i *Info) ask(ctx context.Context, mon *qmp.Client) error {
 			return err
 		}
 	}
+	i.CPUFlags = cpuFlags(ctx, mon)
 	var named []struct {
 		Name string `json:"name"`
 	}
@@ -235,7 +237,7 @@ func hasDgram(ctx context.Context, mon *qmp.Client) (bool, error) {
 }
 
 // find returns the path of the binary. If name is empty, it looks in the usual places.
-func find(name string) (string, error) {
+func find(name, fallback string) (string, error) {
 	path, err := exec.LookPath(cmp.Or(name, DefaultBinary))
 	if err == nil {
 		return path, nil
@@ -243,8 +245,8 @@ func find(name string) (string, error) {
 	if name != "" {
 		return "", fmt.Errorf("find qemu: %w", err)
 	}
-	if path, other := exec.LookPath(rhelBinary); other == nil {
+	if path, other := exec.LookPath(fallback); other == nil {
 		return path, nil
 	}
-	return "", fmt.Errorf("find qemu: %w, and there is no %s", err, rhelBinary)
+	return "", fmt.Errorf("find qemu: %w, and there is no %s", err, fallback)
 }

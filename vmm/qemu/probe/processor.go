@@ -121,6 +121,25 @@ func describe(ctx context.Context, mon *qmp.Client, all []definition, ownModels 
 	return p, nil
 }
 
+// cpuFlags returns the boolean properties that all CPU models have, or nil if QEMU does not list them. It leaves out
+// the aliases with underscores, which specifications write with hyphens.
+func cpuFlags(ctx context.Context, mon *qmp.Client) (flags []string) {
+	var properties []struct {
+		Name string `json:"name"`
+		Type string `json:"type"`
+	}
+	if mon.Execute(ctx, "device-list-properties", map[string]string{"typename": "base-x86_64-cpu"}, &properties) != nil {
+		return nil
+	}
+	for _, p := range properties {
+		if (p.Type == "bool" || p.Type == "OnOffAuto") && !strings.Contains(p.Name, "_") {
+			flags = append(flags, p.Name)
+		}
+	}
+	slices.Sort(flags)
+	return flags
+}
+
 // archCapabilities are the MSR IA32_ARCH_CAPABILITIES and the bits that KVM sets in it on any processor.
 var archCapabilities = []string{
 	"arch-capabilities", "rdctl-no", "skip-l1dfl-vmentry", "ssb-no", "mds-no", "pschange-mc-no", "taa-no", "gds-no",
