@@ -20,7 +20,8 @@ func unsuitedLayout(g spec.Guest, node *api.NodeInfo) string {
 		return fmt.Sprintf("the agent of node %s is too old for sockets, threads, numa_nodes, pin and huge_pages; "+
 			"upgrade it", name)
 	case g.HugePages && page == 0:
-		return fmt.Sprintf("it needs huge pages, but the memory_dir of node %s is not on hugetlbfs", name)
+		return fmt.Sprintf("it needs huge pages, but the memory_dir of node %s is not on hugetlbfs, "+
+			"or its guest_memory is anonymous", name)
 	case page != 0 && g.MemoryBytes%(uint64(parts)*page) != 0:
 		return fmt.Sprintf("the memory of each of its NUMA nodes must be a multiple of %d MiB, the page size of node %s",
 			page>>20, name)

@@ -62,7 +62,12 @@ func (launched) check(ctx context.Context, c *guestCheck) error {
 	return errors.Join(append(errs, c.machine(ctx))...)
 }
 
-func (launched) start(ctx context.Context, b *builder) error { return b.launch(ctx) }
+func (launched) start(ctx context.Context, b *builder) error {
+	if err := b.keeper.checkHugePages(b.guest.Spec); err != nil { // the coordinator may have skipped the check
+		return err
+	}
+	return b.launch(ctx)
+}
 
 func (launched) handBack(context.Context, guest.Machine) error { return nil }
 

@@ -75,6 +75,10 @@ func (k *Keeper) pinPool(job *api.Job, replaced string) (_ *pinning.Pool, err er
 
 // checkHugePages refuses a guest that needs huge pages on a node without them.
 func (k *Keeper) checkHugePages(spec *api.GuestSpec) error {
+	if spec.HugePages && k.AnonymousRAM {
+		return fault.New(fault.Mismatch, "huge_pages: node %s gives guests anonymous memory; "+
+			"set its guest_memory to shared, and put its memory_dir on hugetlbfs", k.Host.Node)
+	}
 	if spec.HugePages && k.HugePageBytes() == 0 {
 		return fault.New(fault.Mismatch, "huge_pages: the memory_dir of node %s is not on hugetlbfs", k.Host.Node)
 	}
