@@ -15,7 +15,8 @@ import (
 //   - A cut checks each unit after it has taken the unit's content, and before it opens the unit.
 //   - Snapshot.Whole checks the rest, which the cut takes for unchanged.
 //
-// After Arm, nobody can tell what an exposed page contained at the cut, and the cut fails.
+// If a page loses its protection after Arm, the guest may have overwritten what the page held at the cut.
+// The cut then fails with ErrExposed.
 
 // ErrExposed means that the kernel has dropped the write protection of memory while a cut needed it.
 // The next cut takes that memory again.
