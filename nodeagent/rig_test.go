@@ -199,7 +199,7 @@ type rig struct {
 	disk     *hangingDisk // the file system of the repository
 }
 
-func newRig(t *testing.T, guests int) *rig {
+func newRig(t *testing.T, guests int, changes ...func(*Config)) *rig {
 	t.Helper()
 	dir := t.TempDir()
 	must := func(err error) {
@@ -214,6 +214,9 @@ func newRig(t *testing.T, guests int) *rig {
 		Name: "n1", StateDir: filepath.Join(dir, "state"), MemoryDir: filepath.Join(dir, "memory"),
 		Repository: repository.Config{Dir: filepath.Join(dir, "repository")}, Listen: "127.0.0.1:1", FabricListen: "127.0.0.1:1",
 		Plaintext: true, AllowedPaths: []string{"/"}, MemoryBytes: 1 << 30, CaptureBytes: 1 << 30, Logger: hclog.NewNullLogger(),
+	}
+	for _, change := range changes {
+		change(&cfg)
 	}
 	_, err = repository.Create(t.Context(), cfg.Repository)
 	must(err)

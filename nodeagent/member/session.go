@@ -41,6 +41,8 @@ type session struct {
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
+	forecast *forecast // of the pauses; nil until prepare has chosen the volumes
+
 	finished []*guestCut // guests that have powered off; only persist deals with them
 
 	referred []basefile.Known // base images to which writer may refer

@@ -30,7 +30,8 @@ type volume struct {
 	step step       // step of the guest's cut in which its instant is fixed
 	base *baseline
 	// instead is used if this volume does not support the guest (vmm.ErrUnsupported), or nil.
-	instead *volume
+	instead  *volume
+	forecast bool // the session's forecast includes it
 
 	instant capture.Instant  // capture.Nothing until the cut
 	objects []capture.Object // content of instant; empty until that is open
@@ -277,7 +278,7 @@ func (s *session) arm(ctx context.Context, mode round.Mode) error {
 	})
 }
 
-// lazyPatience bounds how long a round waits for lazy disks. The coordinator allows a minute for the
+// lazyPatience bounds how long a round waits for lazy disks. The coordinator allows about a minute for the
 // whole preparation.
 const lazyPatience = 20 * time.Second
 
