@@ -19,7 +19,7 @@ type Timeouts struct {
 	Release time.Duration // for a node to release its guests. Default 30s
 	Destroy time.Duration // for a node to destroy its guests. Default 1m
 
-	Prepare time.Duration // for a node to prepare for the cut. Default 1m
+	Prepare time.Duration // for a node to prepare for the cut, on top of a time for its guests' memory. Default 1m
 	Cut     time.Duration // from the cut until a node's guests run again, on top of their pause budget. Default 1m
 	Persist time.Duration // silence while a node writes its images. Default 2m
 	Finish  time.Duration // for one attempt to report the outcome to a node. Default 10s

@@ -77,7 +77,7 @@ type Evidence struct {
 type Config struct {
 	Nodes *nodeconn.Pool
 
-	Prepare time.Duration // until every node is ready
+	Prepare time.Duration // until every node is ready, on top of preparePerGiB
 	Cut     time.Duration // until every guest runs again, on top of the pause budget
 	Persist time.Duration // longest silence of a node that is writing its image
 	Finish  time.Duration // to report the outcome to the nodes
@@ -159,6 +159,9 @@ type Job struct {
 	Members []deploy.Node
 	Options round.Options
 
+	// MemoryBytes is the most memory that the guests have on one node. Optional.
+	MemoryBytes uint64
+
 	// Lost returns the reason why a node is believed dead, or nil. Optional.
 	Lost func(node string) error
 	// CheckImage returns an error if a node's part of the checkpoint is not as expected.
@@ -168,14 +171,27 @@ type Job struct {
 	Progress   func(*api.Event) // never called concurrently
 }
 
-func (d *Driver) budgets(o round.Options) round.Budgets {
+func (d *Driver) budgets(job Job, o round.Options) round.Budgets {
 	return round.Budgets{
-		Prepare: ticks(d.cfg.Prepare),
+		Prepare: ticks(d.prepareBudget(job)),
 		Cut:     ticks(d.cutBudget(o)),
 		Persist: ticks(persistBudget),
 		Decide:  ticks(decideBudget),
 		Finish:  ticks(d.cfg.Finish),
 	}
+}
+
+// preparePerGiB is the time that a node gets for each GiB of its guests' memory. One processor needs a quarter of it
+// for the first write protection (experiments/pause), but it competes with the guests.
+const preparePerGiB = 200 * time.Millisecond
+
+// prepareBudget bounds the preparation of all members.
+func (d *Driver) prepareBudget(job Job) time.Duration {
+	budget := d.cfg.Prepare + time.Duration(job.MemoryBytes>>30)*preparePerGiB
+	if len(job.Members) > 1 { // a member that is ready does not wait longer for the others
+		budget = max(d.cfg.Prepare, min(budget, round.SilenceBudget-round.KeepAlive))
+	}
+	return budget
 }
 
 // cutBudget bounds the cut of all members. It is longer than the time that each member
@@ -191,7 +207,7 @@ func ticks(d time.Duration) int { return int(d/tick) + 1 }
 func (d *Driver) Run(ctx, asked context.Context, job Job) error {
 	lead, err := round.NewLead(round.LeadConfig{
 		Round: job.Round, Token: round.Token(job.Fence.GetToken()), Members: names(job.Members),
-		Options: job.Options, Budgets: d.budgets(job.Options),
+		Options: job.Options, Budgets: d.budgets(job, job.Options),
 	})
 	if err != nil {
 		return fmt.Errorf("begin round %s: %w", job.Round, err)
@@ -207,7 +223,7 @@ func (d *Driver) Run(ctx, asked context.Context, job Job) error {
 // On error the outcome is unknown. The round was set aside, unless this coordinator no
 // longer leads.
 func (d *Driver) Recover(ctx context.Context, rec round.Record, job Job) (round.Outcome, error) {
-	lead, err := round.RecoverLead(rec, round.Token(job.Fence.GetToken()), d.budgets(rec.Options))
+	lead, err := round.RecoverLead(rec, round.Token(job.Fence.GetToken()), d.budgets(job, rec.Options))
 	if err != nil {
 		return round.OutcomeNone, fmt.Errorf("recover round %s: %w", rec.Round, err)
 	}
