@@ -60,6 +60,9 @@ func (o *OutcomeStore) Commit(ctx context.Context, e rounds.Evidence) (round.Out
 		if err != nil {
 			return round.OutcomeNone, fmt.Errorf("compose the manifest: %w", err)
 		}
+		if err := o.claimCarried(ctx); err != nil {
+			return round.OutcomeNone, fmt.Errorf("claim packs: %w", err)
+		}
 		o.manifest = m
 	}
 	return outcomeOf(round.Committed, o.archive.storage(ctx).Commit(ctx, o.manifest))

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -38,8 +37,10 @@ type checkpoint struct {
 	spec     *spec.Spec
 	options  round.Options
 	members  []deploy.Node
-	off      int  // guests that are known to have powered off
-	full     bool // it reads everything, as far as the coordinator knows
+	carried  record.Carried
+	memory   uint64 // see rounds.Job
+	off      int    // guests that are known to have powered off
+	full     bool   // it reads everything, as far as the coordinator knows
 	estimate store.Estimate
 
 	stored store.Operation // record left by another leader; only for recover
@@ -122,10 +123,10 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
-	if c.members, err = membersOf(c.cluster, infos); err != nil {
+	if err := c.chooseMembers(ctx, infos); err != nil {
 		return err
 	}
-	c.off = status.KnownOff(c.cluster, infos)
+	c.off, c.memory = status.KnownOff(c.cluster, infos), mostMemory(c.cluster.Name, infos)
 	c.full = schedule.ReadsAll(c.cluster) || c.options.Full || c.options.Audit || c.options.Mode == round.ModeStop
 	c.estimate = schedule.Cost(c.cluster, c.spec, c.full)
 	return c.checkTime()
@@ -233,10 +234,10 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 		Cluster: name, Epoch: epoch, Label: c.req.GetLabel(), Request: c.req.GetRequestId(), Spec: c.cluster.Spec, Fence: c.Term.Fence().API(),
 		ChannelsRecorded: !c.req.GetDiscardChannels(), Cut: c.options.Cut,
 		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun, Estimate: c.estimate.Mean,
-		GuestTimeout: c.spec.Policies.GuestTimeout,
+		GuestTimeout: c.spec.Policies.GuestTimeout, Carried: c.carried, Adopted: adoptedGuests(c.spec),
 	}, skew)
 	err = c.Rounds.Run(c.Term.Context(), ctx, rounds.Job{
-		Round: id, Fence: c.Term.Fence().API(), Members: c.members,
+		Round: id, Fence: c.Term.Fence().API(), Members: c.members, MemoryBytes: c.memory,
 		Options:    c.options,
 		Lost:       c.Nodes.Lost,
 		CheckImage: func(image *api.NodeImage) error { return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode())) },
@@ -305,27 +306,6 @@ func (r *Runner) CancelCheckpoint(cluster string) error {
 		return fault.New(fault.NotFound, "no checkpoint of cluster %s is in progress", cluster)
 	}
 	return nil
-}
-
-// membersOf returns the nodes with guests of the cluster. It refuses a node whose lease has
-// expired, because the round could only wait for it.
-func membersOf(c store.Cluster, infos []*api.NodeInfo) ([]deploy.Node, error) {
-	var members []deploy.Node
-	for _, name := range c.AssignedNodes() {
-		i, found := slices.BinarySearchFunc(infos, name, func(n *api.NodeInfo, name string) int { return strings.Compare(n.GetName(), name) })
-		switch {
-		case !found:
-			return nil, fault.New(fault.Unavailable, "node %s, which runs guests %s, is not registered", name, strings.Join(c.GuestsOn(name), ", "))
-		case !infos[i].GetAlive():
-			return nil, fault.New(fault.Unavailable, "node %s, which runs guests %s, has not been heard from since %s",
-				name, strings.Join(c.GuestsOn(name), ", "), time.Unix(0, infos[i].GetLastSeenUnixNs()).UTC().Format(time.RFC3339))
-		}
-		members = append(members, deploy.NodeOf(infos[i]))
-	}
-	if len(members) == 0 {
-		return nil, fault.New(fault.Internal, "cluster %s runs but has no nodes", c.Name)
-	}
-	return members, nil
 }
 
 // cutFor returns the requested kind of cut, or the one that suits the cluster. Frames that

@@ -40,6 +40,8 @@ type Taken struct {
 	Spec    []byte // canonical YAML
 	Fence   *api.Fence
 	Images  []*api.NodeImage // one of each member, checked by CheckImage
+	Carried Carried
+	Adopted []string // guests whose QEMU somebody else has started
 
 	ChannelsRecorded bool
 	Cut              round.Cut
@@ -62,6 +64,8 @@ type summary struct {
 	Request        string `json:"request,omitempty"` // ID of the request that led to the checkpoint
 
 	GuestTimeoutUS uint64 `json:"guest_timeout_us,omitempty"`
+
+	AdoptedOff []string `json:"adopted_off,omitempty"` // adopted guests that have powered off
 }
 
 // networks describes the cluster's networks in a manifest.
@@ -106,9 +110,12 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 			m.Guests = append(m.Guests, guest)
 		}
 	}
+	if err := t.Carried.addTo(m); err != nil {
+		return nil, err
+	}
 	m.Stats.TimingsUS[timingSkew] = skew(stops)
 	slices.SortFunc(m.Guests, func(a, b manifest.Guest) int { return cmp.Compare(a.Name, b.Name) })
-	m.Packs = sortedSet(m.Packs)
+	m.Packs, sum.AdoptedOff = sortedSet(m.Packs), offAmong(m, t.Adopted)
 	sum.QEMUVersion = strings.Join(sortedSet(versions), ", ")
 	nets := networks{OffFabric: t.OffFabric, Unrecorded: t.Unrecorded}
 	if t.ChannelsRecorded {

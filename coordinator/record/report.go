@@ -90,7 +90,7 @@ func Checkpoint(m *manifest.Manifest) (*api.Checkpoint, error) {
 		c.TakenBytes += r.GetTakenBytes()
 		c.FramesDiscarded += r.GetFramesDiscarded()
 	}
-	c.Warnings = warnings(c.Guests, sum.GuestTimeoutUS)
+	c.Warnings = append(warnings(c.Guests, sum.GuestTimeoutUS), disksLeftOut(sum.AdoptedOff)...)
 	return c, nil
 }
 

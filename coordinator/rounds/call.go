@@ -61,7 +61,7 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
 	}
-	if node.TakesDigest {
+	if msg.LeavesOut = req.Options.LeavesOut; node.TakesDigest && !msg.LeavesOut { // a digest stands for all peers
 		r.digested.Do(func() { r.digest = api.MembersDigest(req.Members) })
 		msg.MembersSha256 = r.digest
 	} else {
@@ -69,7 +69,7 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 			msg.Nodes = append(msg.Nodes, string(m))
 		}
 	}
-	_, err := nodeconn.Once(ctx, r.d.cfg.Prepare, func(ctx context.Context) (*api.PrepareRoundReply, error) {
+	_, err := nodeconn.Once(ctx, r.d.prepareBudget(r.job), func(ctx context.Context) (*api.PrepareRoundReply, error) {
 		return client.PrepareRound(ctx, msg)
 	})
 	return err

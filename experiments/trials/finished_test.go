@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"fermata/coordinator/history"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
@@ -19,8 +21,8 @@ import (
 // finishingRig has the guests g1 to g4 without an operating system. Only g4 is on node n2.
 type finishingRig struct{ *rig }
 
-func newFinishingRig(t *testing.T) finishingRig {
-	r := finishingRig{newRig(t, 2)}
+func newFinishingRig(t *testing.T, args ...string) finishingRig {
+	r := finishingRig{newRig(t, 2, args...)}
 	r.withFailpoints()
 	kernel, spec := filepath.Join(r.Dir, "program"), filepath.Join(r.Dir, "cluster.yaml")
 	placeFile(t, kernel, vmmtest.Program(), time.Now())
@@ -45,13 +47,19 @@ func (r finishingRig) finish(guest string) {
 	if err != nil || len(sockets) != 1 {
 		r.Fatalf("monitors %v, %v, want one", sockets, err)
 	}
-	mon, err := qmp.Dial(r.Context(), sockets[0])
+	r.powerOff(sockets[0], fmt.Sprintf(`qemu-io -d /machine/peripheral/disk-d/virtio-backend "write -P %d 0 512"`, guest[1]))
+}
+
+// powerOff sends a command to the human monitor behind a QMP socket, and then lets the guest power off.
+func (r *rig) powerOff(socket, last string) {
+	r.Helper()
+	mon, err := qmp.Dial(r.Context(), socket)
 	r.check(err)
 	defer func() { _ = mon.Close() }() // QEMU has closed it
 	human := func(line string) error {
 		return mon.Execute(r.Context(), "human-monitor-command", map[string]string{"command-line": line}, nil)
 	}
-	r.check(human(fmt.Sprintf(`qemu-io -d /machine/peripheral/disk-d/virtio-backend "write -P %d 0 512"`, guest[1])))
+	r.check(human(last))
 	waittest.Until(r, stepBudget, "QEMU to end", func() bool {
 		return human("o /h 0x604 0x2000") != nil // ACPI's sleep state S5, once the firmware has set the port up
 	})
@@ -76,16 +84,22 @@ func (r finishingRig) wantOff(want string) {
 			continue
 		}
 		off += g.Name
-		path := filepath.Join(r.TempDir(), "disk")
-		r.must(nil, "checkpoints", "disk", "export", taken.ID, g.Name, "d", path, "--format", "raw")
-		got, err := os.ReadFile(path)
-		final := append(bytes.Repeat([]byte{g.Name[1]}, 512), bytes.Repeat([]byte{0xba}, 1<<20-512)...)
-		if err != nil || !bytes.Equal(got, final) {
-			r.Errorf("%s lacks the final disk of guest %s (%v)", taken.ID, g.Name, err)
-		}
+		r.wantFinalDisk(taken.ID, g.Name)
 	}
 	if off != want {
 		r.Fatalf("%s has %q as powered off, want %q", taken.ID, off, want)
+	}
+}
+
+// wantFinalDisk checks that a checkpoint has what finish has written.
+func (r finishingRig) wantFinalDisk(id, guest string) {
+	r.Helper()
+	path := filepath.Join(r.TempDir(), "disk")
+	r.must(nil, "checkpoints", "disk", "export", id, guest, "d", path, "--format", "raw")
+	got, err := os.ReadFile(path)
+	final := append(bytes.Repeat([]byte{guest[1]}, 512), bytes.Repeat([]byte{0xba}, 1<<20-512)...)
+	if err != nil || !bytes.Equal(got, final) {
+		r.Errorf("%s lacks the final disk of guest %s (%v)", id, guest, err)
 	}
 }
 
@@ -142,4 +156,79 @@ func TestFinishedGuests(t *testing.T) {
 
 	r.must(nil, "rollback", r.cluster, "--from", first.ID)
 	r.wantOff("")
+}
+
+// plug connects node n2 or cuts it off, and waits until the coordinator has noticed.
+func (r finishingRig) plug(in bool) {
+	r.Helper()
+	r.check(r.Plug(r.Context(), "n2", in))
+	waittest.Until(r, stepBudget, "the node to come or go", func() bool {
+		var list struct{ Nodes []struct{ Alive bool } }
+		r.must(&list, "node", "list", "-o", "json")
+		return list.Nodes[0].Alive && list.Nodes[1].Alive == in
+	})
+}
+
+// TestFinishedGuests_OnALostNode takes checkpoints while the node of a finished guest is away.
+func TestFinishedGuests_OnALostNode(t *testing.T) {
+	r := newFinishingRig(t, "--lease", fenceLease.String())
+	r.checkpoint()
+	r.finish("g4")
+	waittest.Until(r, stepBudget, "the coordinator to hear of it", func() bool {
+		events, err := r.Events(r.Context(), history.GuestPoweredOff, time.Time{})
+		return err == nil && len(events) > 0
+	})
+	r.plug(false)
+	r.refused(fault.Unavailable, []string{"no checkpoint has its final disks", "bring the node back"},
+		"checkpoint", r.cluster)
+	r.plug(true)
+	r.wantOff("g4")
+
+	r.plug(false)
+	r.checkpoint()
+	last := r.checkpoint()
+	for _, id := range r.checkpointIDs() {
+		if id != last.ID {
+			r.must(nil, "checkpoints", "delete", id)
+		}
+	}
+	r.wantFinalDisk(last.ID, "g4")
+	r.plug(true)
+	r.wantOff("g4")
+	r.must(nil, "rollback", r.cluster, "--from", last.ID, "--on", "g4=n1")
+	r.wantOff("g4")
+}
+
+// TestFinishedGuests_Adopted powers off an adopted guest with a writable disk.
+func TestFinishedGuests_Adopted(t *testing.T) {
+	r := newRig(t, 1)
+	r.start()
+	kernel := filepath.Join(r.Dir, "program")
+	placeFile(t, kernel, vmmtest.Program(), time.Now())
+	program := []string{"-kernel", kernel, "-m", "64"} // the last options count
+	done, busy, own := newStranger(r, "done"), newStranger(r, "busy"), filepath.Join(r.TempDir(), "qmp")
+	done.boot(append(program, "-qmp", "unix:"+own+",server=on,wait=off",
+		"-drive", "if=virtio,format=raw,file="+filledFile(t))...)
+	busy.boot(program...)
+	done.awaitSocket()
+	busy.awaitSocket()
+	r.must(nil, "adopt", r.cluster, "done=n1:"+done.socket, "busy=n1:"+busy.socket)
+	r.powerOff(own, "info status")
+	<-done.ended
+	wantWarning := func() {
+		t.Helper()
+		var taken struct{ Warnings []string }
+		r.must(&taken, "checkpoint", r.cluster, "-o", "json")
+		if len(taken.Warnings) != 1 || !strings.Contains(taken.Warnings[0], "powered off (done); keep their files") {
+			t.Errorf("warnings %q, want one about the disks of guest done", taken.Warnings)
+		}
+	}
+	wantWarning()
+
+	busy.kill()
+	busy.boot(append(program, "-S", "-incoming", "defer")...)
+	busy.awaitSocket()
+	r.must(nil, "rollback", r.cluster)
+	wantWarning()
+	r.must(nil, "release", r.cluster)
 }

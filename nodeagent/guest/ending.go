@@ -95,14 +95,10 @@ func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause err
 // setEnding records that a guest has ended by itself. A complete guest stays complete, unless it
 // is finished.
 func (c *Cluster) setEnding(g *Guest, e *journal.Ending) {
-	machine := g.Process
-	if g.Machine != nil {
-		machine = g.Machine.State()
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case finishes(e, machine):
+	case e.Kind == api.GuestEnding_GUEST_ENDING_POWERED_OFF:
 		c.move(g, finished)
 	case g.state.isComplete():
 		c.move(g, ended)
@@ -140,12 +136,7 @@ func (c *Cluster) AwaitEnding(ctx context.Context, g *Guest) (*journal.Ending, e
 func (c *Cluster) RefuseEnded(node string) error {
 	var texts []string
 	for _, g := range c.list(func(s guestState) bool { return s == ended || s == dead }) {
-		e := c.Ending(g)
-		text := fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(e))
-		if g.Adopted() && e.Kind == api.GuestEnding_GUEST_ENDING_POWERED_OFF {
-			text += ", and its disks cannot be read without its QEMU; adopt the other guests as a cluster of their own"
-		}
-		texts = append(texts, text)
+		texts = append(texts, fmt.Sprintf("guest %s on node %s has ended (%s)", g.Spec.Name, node, endingText(c.Ending(g))))
 	}
 	if len(texts) == 0 {
 		return nil

@@ -8,18 +8,11 @@ import (
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
-	"fermata/vmm/qemu"
-	"fermata/vmm/qemu/blockdev"
 )
 
 // A guest that has powered itself off is finished: it has not failed, and the rest of its cluster goes on.
 // It has no machine that anybody may use, but it stays on its node with its overlays, which checkpoints contain.
-
-// finishes reports whether an ending makes the guest finished. machine is the record of its process. The disks
-// of an adopted guest can only be read through its QEMU, so it does not finish if it has written to one.
-func finishes(e *journal.Ending, machine qemu.State) bool {
-	return e.Kind == api.GuestEnding_GUEST_ENDING_POWERED_OFF && len(blockdev.Writable(machine.Fingerprint.Disks)) == 0
-}
+// The disks of an adopted guest can only be read through its QEMU, so they stay with their owner.
 
 // Finished returns the finished guests, sorted by name.
 func (c *Cluster) Finished() []*Guest {

@@ -137,7 +137,8 @@ func (adopted) noSpaceReason(string) string { return "no space left for its imag
 
 func (g adopted) stallAdvice(s *stall) string {
 	if s.failed {
-		return fmt.Sprintf("whoever started the guest must reset or resume it, or replace its QEMU for `fermata restart %s`", g.Cluster)
+		return fmt.Sprintf("whoever started the guest must reset or resume it, or replace its QEMU for `fermata restart %s`; "+
+			"if it has powered off for good, end its QEMU", g.Cluster)
 	}
 	return "repair the disk; whoever started the guest must then resume it"
 }

@@ -16,7 +16,7 @@ const (
 	ended                      // complete, but it has ended by itself
 	lost                       // out of reach or partly destroyed; it may still run
 	dead                       // lost, and it has ended by itself
-	finished                   // it has powered off, and only its disks are left; see finishes
+	finished                   // it has powered off, and only its disks are left; see finished.go
 )
 
 // guestStates has the name of each state and the states that may follow it. A guest that Recover

@@ -37,6 +37,19 @@ func (s *session) setFinishedAside() error {
 	return nil
 }
 
+// leaveOutLost closes the links to the lost nodes that a round leaves out, and opens those to nodes that are back. No
+// marker comes from a lost node, and its link would fill up and block the guests that send to it.
+func (w *worker) leaveOutLost(a round.Action) error {
+	if !a.Options.LeavesOut && !w.leftOut {
+		return nil
+	}
+	err := w.rounds.node.Wire.KeepPeers(w.rounds.cluster, func(node string) bool {
+		return !a.Options.LeavesOut || slices.Contains(a.Members, round.NodeID(node))
+	})
+	w.leftOut = a.Options.LeavesOut || err != nil
+	return err
+}
+
 // chooseOverlays gives a finished guest a volume for each of its overlays.
 func (w *worker) chooseOverlays(g *guestCut) {
 	for _, d := range g.Spec.Disks {

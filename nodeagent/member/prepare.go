@@ -113,6 +113,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 			others = append(others, string(m))
 		}
 	}
+	if err := w.leaveOutLost(a); err != nil {
+		return next, err
+	}
 	err = s.beginCut(others,
 		func(node string) {
 			r.post(func(m *round.Member) { m.MarkerFrom(a.Round.Epoch, round.NodeID(node)) })
@@ -124,6 +127,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	// This is the last step, because whatever the guests write between it and the cut prolongs the
 	// pause.
 	if err := s.arm(ctx, round.ModeLive); err != nil {
+		return next, err
+	}
+	if err := s.refuseLongPauses(ctx); err != nil { // for the disks that turned out to need a copy
 		return next, err
 	}
 	return preparedSession{s}, failpoint.Inject(ctx, failpoint.AgentAfterPrepare)

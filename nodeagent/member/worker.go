@@ -37,6 +37,7 @@ type worker struct {
 	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
 	storedBases map[repository.Ref]storedBase
+	leftOut     bool // the data plane may lack some peers; see leaveOutLost
 
 	mu      sync.Mutex
 	queue   round.Queue        // guarded by mu

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -253,6 +254,12 @@ func (w *Wire) ConnectCluster(c *guest.Cluster) error {
 	w.TryFence()
 	// Last, because guests and peers then send the frames that they have kept, also to the uplinks.
 	return w.Plane.SetPeers(c.Name, peersOf(rec))
+}
+
+// KeepPeers closes the links to the peers of a cluster for which wanted returns false, and opens those to the others.
+func (w *Wire) KeepPeers(c *guest.Cluster, wanted func(node string) bool) error {
+	peers := slices.DeleteFunc(peersOf(c.Record()), func(p fabric.Peer) bool { return !wanted(p.Node) })
+	return Fault(w.Plane.SetPeers(c.Name, peers))
 }
 
 func peersOf(rec journal.Cluster) []fabric.Peer {

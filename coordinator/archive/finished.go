@@ -1,0 +1,50 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"fermata/coordinator/record"
+	"fermata/imageio/manifest"
+	"fermata/imageio/repository"
+)
+
+// carrierName replaces the node's name in the claim for the packs of record.Carried.
+const carrierName = "coordinator"
+
+// Finished returns those of the named guests that have powered off according to the newest intact checkpoint that
+// continues accepts.
+func (a *Archive) Finished(
+	ctx context.Context, cluster string, names []string, continues func(epoch uint64) bool,
+) (c record.Carried, err error) {
+	entries, err := a.storage(ctx).Checkpoints(ctx, cluster)
+	if err != nil {
+		return c, fmt.Errorf("list checkpoints: %w", err)
+	}
+	entries = slices.DeleteFunc(entries, func(e repository.Entry) bool { return !e.Intact() || !continues(e.Epoch) })
+	if len(entries) == 0 {
+		return c, nil
+	}
+	m := slices.MaxFunc(entries, func(a, b repository.Entry) int { return cmp.Compare(a.Epoch, b.Epoch) }).Manifest
+	c.Guests = slices.DeleteFunc(slices.Clone(m.Guests), func(g manifest.Guest) bool {
+		return !g.PoweredOff || !slices.Contains(names, g.Name)
+	})
+	if !slices.ContainsFunc(c.Guests, func(g manifest.Guest) bool { return len(g.Objects) > 0 }) {
+		return c, nil
+	}
+	if c.Packs, err = a.storage(ctx).PacksOf(ctx, m, c.Guests); err != nil {
+		return c, fmt.Errorf("checkpoint %s: %w", record.ID(cluster, m.Epoch), err)
+	}
+	return c, nil
+}
+
+// claimCarried keeps sweeps away from the packs that no node claims. The commit then checks that they exist.
+func (o *OutcomeStore) claimCarried(ctx context.Context) error {
+	packs := o.taken.Carried.Packs
+	if len(packs) == 0 {
+		return nil
+	}
+	return o.archive.storage(ctx).Claim(manifest.Round{Cluster: o.id.Cluster, Epoch: uint64(o.id.Epoch)}, carrierName, packs)
+}
