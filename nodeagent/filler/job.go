@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"fermata/imageio/extent"
@@ -76,8 +77,8 @@ func readJob(dir string) (j Job, err error) {
 	return j, err
 }
 
-// JobsOf returns the directories of a guest's jobs. A guest whose QEMU has ended has none.
-func JobsOf(guestDir string) (dirs []string, err error) {
+// submitted returns the directories of all jobs of a guest, even if it has ended.
+func submitted(guestDir string) (dirs []string, err error) {
 	entries, err := os.ReadDir(guestDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -91,8 +92,17 @@ func JobsOf(guestDir string) (dirs []string, err error) {
 			dirs = append(dirs, dir)
 		}
 	}
+	return dirs, nil
+}
+
+// JobsOf returns the directories of a guest's jobs. A guest whose QEMU has ended has only those that Outlast
+// has kept.
+func JobsOf(guestDir string) (dirs []string, err error) {
+	if dirs, err = submitted(guestDir); err != nil {
+		return nil, err
+	}
 	if len(dirs) > 0 && hasEnded(guestDir) {
-		return nil, nil
+		return slices.DeleteFunc(dirs, func(dir string) bool { return !outlasts(dir) }), nil
 	}
 	return dirs, nil
 }

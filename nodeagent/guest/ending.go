@@ -55,11 +55,9 @@ func (g *Guest) Unwatch() {
 // noteEnd logs and journals that a guest has ended by itself, and notifies the coordinator.
 func (h *Host) noteEnd(c *Cluster, g *Guest, e journal.Ending) {
 	log := h.Log.With("cluster", c.Name, "guest", g.Spec.Name)
+	h.keepOverlays(g, &e)
 	if e.Kind != api.GuestEnding_GUEST_ENDING_POWERED_OFF {
 		log.Error("guest has ended", "reason", e.Why, "epoch", g.Epoch)
-	} else if err := g.SyncOverlays(false); err != nil { // a finished guest outlasts a crash of its node
-		log.Error("guest has powered off, but its disks cannot be flushed", "error", err, "epoch", g.Epoch)
-		e.Why, e.Kind = e.Why+", but its disks could not be flushed", api.GuestEnding_GUEST_ENDING_UNSPECIFIED
 	} else {
 		log.Info("guest has ended", "reason", e.Why, "epoch", g.Epoch)
 	}
@@ -76,7 +74,9 @@ func (h *Host) EndedMeanwhile(c *Cluster, g *Guest, rec journal.Guest, cause err
 	log := h.Log.With("cluster", rec.Cluster, "guest", rec.Name)
 	switch {
 	case rec.Ending != nil:
-		c.setEnding(g, rec.Ending)
+		e := *rec.Ending
+		h.keepOverlays(g, &e) // an older agent has not done it
+		c.setEnding(g, &e)
 	case g.Process.PoweredOff():
 		h.noteEnd(c, g, journal.Ending{
 			Why:  "it powered itself off while no agent was running, noticed at " + clock(time.Now()),

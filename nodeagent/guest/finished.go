@@ -3,8 +3,8 @@ package guest
 import (
 	"errors"
 	"os"
-	"slices"
 
+	"fermata/nodeagent/filler"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
@@ -31,11 +31,26 @@ func (c *Cluster) SetFinished(g *Guest, e *journal.Ending) {
 	g.ending = e
 }
 
-// SyncOverlays makes the overlays of a guest durable. With all unset, it only syncs those that QEMU never flushes.
-func (g *Guest) SyncOverlays(all bool) error {
+// keepOverlays makes sure that the overlays of a guest that has powered off become complete, and that they outlast a
+// crash of the node. If that fails, it changes the ending, so that the guest is not finished.
+func (h *Host) keepOverlays(g *Guest, e *journal.Ending) {
+	if e.Kind != api.GuestEnding_GUEST_ENDING_POWERED_OFF {
+		return
+	}
+	if err := errors.Join(filler.Outlast(g.Dir), g.SyncOverlays()); err != nil {
+		h.Log.Error("guest has powered off, but its disks cannot be flushed",
+			"cluster", g.Cluster, "guest", g.Spec.Name, "error", err, "epoch", g.Epoch)
+		e.Why, e.Kind = e.Why+", but its disks could not be flushed", api.GuestEnding_GUEST_ENDING_UNSPECIFIED
+	}
+}
+
+// SyncOverlays makes the overlays of a guest durable. QEMU does that only for disks that it has written to.
+func (g *Guest) SyncOverlays() error {
 	var errs []error
-	skipped := func(d *api.DiskSpec) bool { return d.ReadOnly || !all && !d.NoFlush }
-	for _, d := range slices.DeleteFunc(slices.Clone(g.Spec.Disks), skipped) {
+	for _, d := range g.Spec.Disks {
+		if d.ReadOnly {
+			continue
+		}
 		f, err := os.Open(hostfile.OverlayPath(g.Dir, d.Name))
 		if err == nil {
 			err = errors.Join(f.Sync(), f.Close())

@@ -151,7 +151,7 @@ func (d *Disks) settings(ctx context.Context) filler.Settings {
 func (d *Disks) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	// They run side by side, because a switch waits for a filler that has died.
-	for _, work := range []func(context.Context){d.update, d.switchAll} {
+	for _, work := range []func(context.Context){d.update, d.switchAll, d.completeFinished} {
 		wg.Go(func() {
 			for work(ctx); wait.For(ctx, syncEvery) == nil; {
 				work(ctx)
@@ -216,6 +216,26 @@ func (d *Disks) switchGuest(ctx context.Context, g *guest.Guest, reports map[str
 	return nil
 }
 
+// completeFinished lets the filler complete the overlays of guests that have powered off, and ends their jobs then.
+func (d *Disks) completeFinished(ctx context.Context) {
+	for _, c := range d.cfg.Host.Clusters() {
+		for _, g := range c.Finished() {
+			dirs, _ := filler.JobsOf(g.Dir) // Status reports the error
+			if len(dirs) > 0 && d.last.Load().idle() {
+				d.sync(ctx)
+			}
+			for _, dir := range dirs {
+				if !d.last.Load().reports[dir].Complete {
+					continue
+				}
+				if err := os.RemoveAll(dir); err != nil {
+					d.cfg.Host.Log.Warn("cannot end the job of a complete disk", "job", dir, "error", err)
+				}
+			}
+		}
+	}
+}
+
 // Status describes the lazy disks of a guest.
 type Status struct {
 	// MissingBytes is the data that the node has not copied yet. It is 0 only if the guest no longer
@@ -231,7 +251,7 @@ type Status struct {
 func (d *Disks) Status(g *guest.Guest) Status { return d.last.Load().statusOf(g) }
 
 func (o *outcome) statusOf(g *guest.Guest) (s Status) {
-	if o.idle() {
+	if o.idle() && !filler.Outlasts(g.Dir) { // the jobs of a guest that powers off are gone for a moment
 		return s
 	}
 	dirs, err := filler.JobsOf(g.Dir)
@@ -285,7 +305,7 @@ func (d *Disks) AwaitOverlays(ctx context.Context, g *guest.Guest, patience time
 	return wait.Until(ctx, syncEvery, func() (bool, error) {
 		s, err := d.look(ctx, g)
 		if err == nil && s.overlaysLack && time.Since(begun) > patience {
-			err = fault.New(fault.Busy, "the disks of guest %s cannot be copied during the pause, because node %s still lacks %d MiB of them; try again when `fermata cluster show %s` reports nothing missing",
+			err = fault.New(fault.Busy, "the disks of guest %s cannot be copied yet, because node %s still lacks %d MiB of them; try again when `fermata cluster show %s` reports nothing missing",
 				g.Spec.Name, d.cfg.Host.Node, s.MissingBytes>>20, g.Cluster)
 		}
 		return !s.overlaysLack, err

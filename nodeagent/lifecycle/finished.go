@@ -31,7 +31,7 @@ func (b *builder) makeFinished(ctx context.Context) error {
 		return err
 	}
 	// A finished guest outlasts a crash of its node.
-	if err := errors.Join(g.SyncOverlays(true), vfs.OS{}.SyncDir(g.Dir)); err != nil {
+	if err := errors.Join(g.SyncOverlays(), vfs.OS{}.SyncDir(g.Dir)); err != nil {
 		return err
 	}
 	rec.Created, rec.Bases = true, g.Bases.Record()

@@ -71,6 +71,11 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		}
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
+	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
+		if err := r.node.Lazy.AwaitOverlays(ctx, g, lazyPatience); err != nil {
+			return next, err
+		}
+	}
 	w.chooseReferences(ctx, s, repo)
 	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
 		g.disks, err = g.Owner().BorrowDisks(ctx)
