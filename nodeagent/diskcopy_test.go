@@ -18,7 +18,8 @@ func TestRounds_RefuseADiskThatCannotBeCopiedInTime(t *testing.T) {
 	b.machines[0].noSnapshots = true
 	data := make([]byte, 64*mib) // the repository needs two seconds for it
 	_, err := rand.Read(data)
-	if err := errors.Join(err, os.WriteFile(filepath.Join(b.machines[0].dir, "disk-data.qcow2"), data, 0o600)); err != nil {
+	overlay := filepath.Join(b.machines[0].dir, "disk-data.qcow2")
+	if err := errors.Join(err, os.WriteFile(overlay, data, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	_, err = b.agent.PrepareRound(t.Context(), &api.PrepareRoundRequest{

@@ -46,5 +46,6 @@ func (o *OutcomeStore) claimCarried(ctx context.Context) error {
 	if len(packs) == 0 {
 		return nil
 	}
-	return o.archive.storage(ctx).Claim(manifest.Round{Cluster: o.id.Cluster, Epoch: uint64(o.id.Epoch)}, carrierName, packs)
+	e := manifest.Round{Cluster: o.id.Cluster, Epoch: uint64(o.id.Epoch)}
+	return o.archive.storage(ctx).Claim(e, carrierName, packs)
 }

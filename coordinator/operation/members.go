@@ -92,7 +92,8 @@ func (c *checkpoint) chooseMembers(ctx context.Context, infos []*api.NodeInfo) (
 func (c *checkpoint) leaveOut(n lostNode) error {
 	remedy := fmt.Sprintf("bring the node back, or use `fermata rollback %s`, with --on for guests that are bound to it",
 		c.cluster.Name)
-	if slices.ContainsFunc(n.info.GetUplinks(), func(u *api.UplinkStatus) bool { return u.GetCluster() == c.cluster.Name }) {
+	ours := func(u *api.UplinkStatus) bool { return u.GetCluster() == c.cluster.Name }
+	if slices.ContainsFunc(n.info.GetUplinks(), ours) {
 		// Only its agent may be down, and the other nodes would stop using the uplink.
 		return fault.WithHint(fmt.Errorf("%w, and it has an uplink of the cluster", n.refusal()), remedy)
 	}

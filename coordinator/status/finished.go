@@ -39,7 +39,7 @@ func KnownOff(c store.Cluster, nodes []*api.NodeInfo) (n int) {
 	return n
 }
 
-// AllOff reports whether all guests that a cluster has on a node have powered off, according to the node's registration.
+// AllOff reports whether all guests that a cluster has on a node have powered off, according to its registration.
 func AllOff(c store.Cluster, node *api.NodeInfo) bool {
 	return KnownOff(c, []*api.NodeInfo{node}) == len(c.GuestsOn(node.GetName()))
 }

@@ -47,7 +47,8 @@ func (r finishingRig) finish(guest string) {
 	if err != nil || len(sockets) != 1 {
 		r.Fatalf("monitors %v, %v, want one", sockets, err)
 	}
-	r.powerOff(sockets[0], fmt.Sprintf(`qemu-io -d /machine/peripheral/disk-d/virtio-backend "write -P %d 0 512"`, guest[1]))
+	const write = `qemu-io -d /machine/peripheral/disk-d/virtio-backend "write -P %d 0 512"`
+	r.powerOff(sockets[0], fmt.Sprintf(write, guest[1]))
 }
 
 // powerOff sends a command to the human monitor behind a QMP socket, and then lets the guest power off.
