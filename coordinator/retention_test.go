@@ -74,6 +74,7 @@ func TestRetention_SweepsBetweenTheRoundsOfOldAgents(t *testing.T) {
 		return err
 	})
 	old := &api.RegisterRequest{Node: &api.NodeInfo{Name: "old", Address: "127.0.0.1:1", FabricAddress: "127.0.0.1:1"}}
+	old.Node.Features = slices.DeleteFunc(api.Features(), func(f string) bool { return f == api.FeatureTakeBack })
 	for i := range byte(5) {
 		if _, err := c.registry.Register(t.Context(), old); err != nil {
 			t.Fatal(err)

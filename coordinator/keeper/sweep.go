@@ -63,7 +63,7 @@ func (k *Keeper) keepApart(giveWay context.CancelCauseFunc) (end func(), err err
 			return false, nil // no round begins without the store, and the space can wait
 		}
 		if !slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool {
-			return n.GetAlive() && !slices.Contains(n.GetFeatures(), api.FeatureTopology)
+			return n.GetAlive() && !slices.Contains(n.GetFeatures(), api.FeatureTakeBack)
 		}) {
 			return true, nil
 		}

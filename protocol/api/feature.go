@@ -7,6 +7,7 @@ const (
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
+	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
@@ -15,7 +16,7 @@ const (
 func Features() []string {
 	return []string{
 		FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest,
-		FeaturePoweredOff, FeatureTopology, FeatureWatchdogDevice,
+		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
 	}
 }
 
