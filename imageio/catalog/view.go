@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"fermata/imageio/damage"
 	"fermata/imageio/manifest"
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
@@ -195,6 +196,13 @@ func (c *Catalog) lookAtOutcome(e manifest.Round, v *View, without bool) error {
 		return nil
 	}
 	rec, err := c.ReadOutcome(e)
+	if errors.Is(err, damage.ErrCorrupt) {
+		remedy := "fermata checkpoints delete " + e.String()
+		if name, image := manifest.ImageName(e.Cluster); image {
+			remedy = "fermata image remove " + name
+		}
+		return fmt.Errorf("%w; no space is freed until you restore it from a copy, or run %s", err, remedy)
+	}
 	if err != nil {
 		return err
 	}
