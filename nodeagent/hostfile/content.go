@@ -37,36 +37,43 @@ func (f *Files) CheckContent(ctx context.Context, chain *qemu.Image, data bool) 
 	return nil
 }
 
-// CheckBootFiles refuses a kernel or a RAM disk that is something else. Each path may be empty.
+// CheckBootFiles refuses a kernel or a RAM disk that is something else, or truncated. Each path may be empty.
 func (f *Files) CheckBootFiles(ctx context.Context, kernel, initrd string) error {
 	if kernel == "" {
 		return nil
 	}
-	k, err := f.head(ctx, kernel)
-	if err != nil {
-		return err
-	}
-	if err := k.CheckKernel(); err != nil || initrd == "" {
-		return fault.Wrap(fault.Invalid, err, "kernel")
-	}
-	i, err := f.head(ctx, initrd)
-	if err != nil {
-		return err
-	}
-	return fault.Wrap(fault.Invalid, i.CheckInitrd(k), "initrd")
+	return f.examine(ctx, kernel, func(k filetype.File) error {
+		if err := k.CheckKernel(); err != nil || initrd == "" {
+			return unfit("kernel", err)
+		}
+		return f.examine(ctx, initrd, func(i filetype.File) error { return unfit("initrd", i.CheckInitrd(ctx, k)) })
+	})
 }
 
-func (f *Files) head(ctx context.Context, path string) (filetype.File, error) {
+// unfit gives a class to the refusal of a file's content. An error in reading the file has its own.
+func unfit(what string, err error) error {
+	if diskfile.Unfit(err) {
+		return fault.Wrap(fault.Invalid, err, "%s", what)
+	}
+	return err
+}
+
+// examine calls check while the file at path is open.
+func (f *Files) examine(ctx context.Context, path string, check func(filetype.File) error) error {
 	file, err := f.openRegular(ctx, path)
 	if err != nil {
-		return filetype.File{}, err
+		return err
 	}
 	defer f.close(file)
 	st, err := f.stat(ctx, file)
 	if err != nil {
-		return filetype.File{}, err
+		return err
 	}
-	return filetype.Read(path, bounded{ctx, f, file}, st.Size)
+	content, err := filetype.Read(path, bounded{ctx, f, file}, st.Size)
+	if err != nil {
+		return err
+	}
+	return check(content)
 }
 
 // bounded reads a file during one call of Files, and gives up if the file system hangs.

@@ -19,11 +19,11 @@ func (f File) CheckQCOW2() error {
 	return f.refuse(g, "a qcow2 image")
 }
 
-// CheckRaw refuses a file that seems to be something other than a raw disk. A guest can read a plain tar
-// or cpio archive from a disk, so these pass if data is set.
+// CheckRaw refuses a file that seems to be something other than a raw disk. A guest can read a program,
+// or a plain tar or cpio archive, from a disk, so these pass if data is set.
 func (f File) CheckRaw(data bool) error {
 	switch g := f.guess(); {
-	case g.family == unknown, data && (g.family == tarball || g.family == cpio):
+	case g.family == unknown, data && (g.family == tarball || g.family == cpio || g.family == program):
 		return nil
 	case g.family == linux && f.size%sector == 0 && f.has(510, "\x55\xaa") && !f.has(0, "MZ"):
 		return nil // some boot loaders and memory tests are both a kernel and a disk
@@ -67,6 +67,10 @@ func (f File) extent() (what string, bytes uint64) {
 		return "its last partition", f.endOfMBR()
 	case f.has(ext+56, "\x53\xef") && f.number(ext+24, 4) <= 6: // struct ext4_super_block
 		return "its ext file system", f.number(ext+4, 4) << (10 + f.number(ext+24, 4))
+	case f.has(0, "XFSB") && len(f.head) >= sector: // struct xfs_dsb
+		return "its XFS file system", uint64(binary.BigEndian.Uint32(f.head[4:])) * binary.BigEndian.Uint64(f.head[8:])
+	case f.has(0, "hsqs") && f.number(28, 2) == 4: // struct squashfs_super_block
+		return "its SquashFS file system", f.number(40, 8)
 	}
 	return "", 0
 }

@@ -27,22 +27,23 @@ var (
 
 // File is the beginning of a file, which is enough to recognise it.
 type File struct {
-	name string
-	size int64
-	head []byte
+	name    string
+	size    int64
+	head    []byte
+	content io.ReaderAt
 }
 
 // headBytes reaches beyond the volume descriptor of ISO 9660.
 const headBytes = 36 << 10
 
-// Read reads the beginning of a file of size bytes. name is for errors.
+// Read reads the beginning of a file of size bytes. name is for errors. Only CheckInitrd reads r again.
 func Read(name string, r io.ReaderAt, size int64) (File, error) {
 	head := make([]byte, min(size, headBytes))
 	n, err := r.ReadAt(head, 0)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return File{}, err
 	}
-	return File{name: name, size: size, head: head[:n]}, nil
+	return File{name: name, size: size, head: head[:n], content: r}, nil
 }
 
 func (f File) has(offset int, magic string) bool {
@@ -157,9 +158,8 @@ func (f File) guess() guess {
 func (f File) guessText() guess {
 	const download = "download the file itself again, for example with curl -fL"
 	start := strings.TrimSpace(strings.TrimPrefix(string(f.head[:min(len(f.head), 1024)]), "\ufeff"))
-	binary := func(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }
 	switch {
-	case bytes.ContainsFunc(f.head, binary):
+	case f.isBinary():
 		return guess{}
 	case strings.HasPrefix(start, "version https://git-lfs."):
 		return guess{noContent, "a Git LFS pointer", "fetch the file with git lfs pull"}
@@ -168,8 +168,16 @@ func (f File) guessText() guess {
 	case strings.HasPrefix(start, "<") && htmlForm.MatchString(start):
 		return guess{noContent, "an HTML page", download}
 	case f.size%sector != 0 && f.size <= headBytes && utf8.Valid(f.head):
-		line, _, _ := strings.Cut(start, "\n")
-		return guess{noContent, fmt.Sprintf("text that begins with %.40q", line), download}
+		return guess{noContent, f.describeText(), download}
 	}
 	return guess{}
+}
+
+func (f File) isBinary() bool {
+	return bytes.ContainsFunc(f.head, func(r rune) bool { return r < ' ' && !unicode.IsSpace(r) })
+}
+
+func (f File) describeText() string {
+	line, _, _ := bytes.Cut(bytes.TrimSpace(bytes.TrimPrefix(f.head, []byte("\ufeff"))), []byte("\n"))
+	return fmt.Sprintf("text that begins with %.40q", line)
 }

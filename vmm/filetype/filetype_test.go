@@ -39,6 +39,8 @@ func TestCheckWhole_ComparesTheSizeWithTheContent(t *testing.T) {
 			596: "\x80", 1024: "type", 1064: "\x7f",
 		},
 		"ISO 9660 file system needs 65536": {32768: "\x01CD001", 32848: "\x20", 32896: "\x00\x08"},
+		"XFS file system needs 65536":      {0: "XFSB", 6: "\x10", 15: "\x10"},
+		"SquashFS file system needs 65536": {0: "hsqs", 28: "\x04", 42: "\x01"},
 	} {
 		says(t, file(t, size, at).CheckWhole(), "")
 		says(t, file(t, size-512, at).CheckWhole(), what)
@@ -64,13 +66,38 @@ func TestBootFiles(t *testing.T) {
 	says(t, gzip.CheckKernel(), "name it as the initrd")
 	says(t, empty.CheckKernel(), "empty")
 	says(t, file(t, 99, map[int]string{0: "MZ", 0x38: "ARM\x64"}).CheckKernel(), "arm64")
-	says(t, gzip.CheckInitrd(linux), "")
-	says(t, linux.CheckInitrd(elf), "") // a module for Xen
-	says(t, linux.CheckInitrd(linux), "a Linux kernel, not a RAM disk")
-	says(t, empty.CheckInitrd(linux), "empty")
+	says(t, linux.CheckInitrd(t.Context(), elf), "") // a module for Xen
+	says(t, linux.CheckInitrd(t.Context(), linux), "a Linux kernel, not a RAM disk")
+	says(t, empty.CheckInitrd(t.Context(), linux), "empty")
+}
+
+func TestCheckRaw_TakesAProgramAsData(t *testing.T) {
+	program := file(t, 99, map[int]string{0: "\x7fELF"})
+	says(t, program.CheckRaw(true), "")
+	says(t, program.CheckRaw(false), "a program")
+}
+
+func TestCheckKernel_ComparesAnELFFileWithItsSegments(t *testing.T) {
+	for _, header := range []map[int]string{
+		{0: "\x7fELF\x01", 18: "\x03", 28: "\x40", 42: "\x20\x00\x01", 64: "\x01", 69: "\x01", 81: "\x02"},
+		{0: "\x7fELF\x02", 18: "\x3e", 32: "\x40", 54: "\x38\x00\x01", 64: "\x01", 73: "\x01", 97: "\x02"},
+	} {
+		says(t, file(t, 768, header).CheckKernel(), "")
+		says(t, file(t, 767, header).CheckKernel(), "the kernel needs 768")
+	}
+}
+
+func TestBootFiles_AreNotLongText(t *testing.T) {
+	symbols := file(t, 1<<16, map[int]string{0: strings.Repeat("ffffffff81000000 T _text\n", 3000)})
+	says(t, symbols.CheckKernel(), `text that begins with "ffffffff81000000 T _text"`)
+	says(t, checkInitrd(t, []byte(strings.Repeat("CONFIG_X86=y\n", 9000))), "text that begins with")
+	says(t, symbols.CheckRaw(true), "")
 }
 
 func FuzzChecks(f *testing.F) {
+	for _, archive := range archives(f) {
+		f.Add(archive)
+	}
 	f.Add([]byte("QFI\xfb"))
 	f.Add(append(make([]byte, 510), "\x55\xaaEFI PART"...))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -78,7 +105,7 @@ func FuzzChecks(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, _ = got.CheckWhole(), got.CheckKernel(), got.CheckInitrd(got) // none may panic
+		_, _, _ = got.CheckWhole(), got.CheckKernel(), checkInitrd(t, data) // none may panic
 		if got.CheckRaw(false) == nil && got.CheckQCOW2() == nil {
 			t.Error("it passes as both formats")
 		}

@@ -51,7 +51,7 @@ func unfitFiles(ctx context.Context, s *spec.Spec) (errs []error) {
 		seen[u] = true
 	}
 	for _, g := range s.Guests {
-		once(use{path: g.Kernel, with: g.Initrd}, func() error { return checkBootFiles(g.Kernel, g.Initrd) })
+		once(use{path: g.Kernel, with: g.Initrd}, func() error { return checkBootFiles(ctx, g.Kernel, g.Initrd) })
 		for i, d := range g.Disks {
 			once(use{d.Path, d.Format, i > 0 || g.Kernel != ""}, func() error {
 				chain, err := diskfile.Open(d.Path, diskfile.Format(d.Format))
@@ -65,30 +65,28 @@ func unfitFiles(ctx context.Context, s *spec.Spec) (errs []error) {
 	return errs
 }
 
-func checkBootFiles(kernel, initrd string) error {
-	k, err := headOf(kernel)
-	if err == nil {
-		err = k.CheckKernel()
-	}
-	if err != nil || initrd == "" {
-		return err
-	}
-	i, err := headOf(initrd)
-	if err != nil {
-		return err
-	}
-	return i.CheckInitrd(k)
+func checkBootFiles(ctx context.Context, kernel, initrd string) error {
+	return examine(kernel, func(k filetype.File) error {
+		if err := k.CheckKernel(); err != nil || initrd == "" {
+			return err
+		}
+		return examine(initrd, func(i filetype.File) error { return i.CheckInitrd(ctx, k) })
+	})
 }
 
-func headOf(path string) (filetype.File, error) {
+// examine calls check while the regular file at path is open.
+func examine(path string, check func(filetype.File) error) error {
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() {
-		return filetype.File{}, errors.Join(err, os.ErrInvalid)
+		return errors.Join(err, os.ErrInvalid)
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return filetype.File{}, err
+		return err
 	}
-	head, err := filetype.Read(path, f, info.Size())
-	return head, errors.Join(err, f.Close())
+	content, err := filetype.Read(path, f, info.Size())
+	if err == nil {
+		err = check(content)
+	}
+	return errors.Join(err, f.Close())
 }
