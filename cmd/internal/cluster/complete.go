@@ -95,12 +95,10 @@ func (o *operator) completeNodes(c *cobra.Command, _ []string, toComplete string
 	return words, directive | cobra.ShellCompDirectiveNoSpace
 }
 
-// completeOneNode completes the name of a node, which must be the only argument.
-func (o *operator) completeOneNode(c *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	if len(args) > 0 {
-		return nil, cobra.ShellCompDirectiveNoFileComp
-	}
+// completeNodeList completes an argument that names nodes.
+func (o *operator) completeNodeList(c *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	words, _ := o.completeNodes(c, args, toComplete)
+	words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(args, w) })
 	return words, cobra.ShellCompDirectiveNoFileComp
 }
 

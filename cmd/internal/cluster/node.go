@@ -1,8 +1,11 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -31,25 +34,19 @@ func newNodeCommand(o *operator) *cobra.Command {
 				})
 			},
 		}),
-		o.Reads(&cobra.Command{
-			Use:               "show NODE",
-			Short:             "Show a node and its guests",
-			Example:           "  fermata node show node1",
-			Args:              verb.Names("NODE"),
-			ValidArgsFunction: o.completeOneNode,
-			RunE: func(c *cobra.Command, args []string) error {
-				return o.call(c.Context(), "show node "+args[0], func(conn *remote.Conn) error {
-					node, err := conn.GetNode(c.Context(), &api.GetNodeRequest{Name: args[0]})
-					if err != nil {
-						return err
-					}
-					return o.Print(view.OfNode(node))
-				})
-			},
-		}),
+		o.Reads(o.onNodes(&cobra.Command{
+			Use:     "show NODE...",
+			Short:   "Show nodes and their guests",
+			Example: "  fermata node show node1",
+		}, func(ctx context.Context, conn *remote.Conn, nodes nodeList) error {
+			return printEach(ctx, o, nodes, func(name string) (view.Node, error) {
+				node, err := conn.GetNode(ctx, &api.GetNodeRequest{Name: name})
+				return view.OfNode(node), err
+			})
+		})),
 		newCordonCommand(o),
 		o.cordoning(&cobra.Command{
-			Use:     "uncordon NODE",
+			Use:     "uncordon NODE...",
 			Short:   "Place guests on a node again",
 			Example: "  fermata node uncordon node1",
 		}, &api.CordonNodeRequest{}),
@@ -61,92 +58,87 @@ func newNodeCommand(o *operator) *cobra.Command {
 func newCordonCommand(o *operator) *cobra.Command {
 	req := &api.CordonNodeRequest{Cordoned: true}
 	c := &cobra.Command{
-		Use:   "cordon NODE",
+		Use:   "cordon NODE...",
 		Short: "Place no more guests on a node",
 		Long: `Place no more guests on a node. Starts, restarts and recoveries avoid it, and
 --on cannot name it. The guests that it has keep running.`,
-		Example: `  fermata node cordon node1 --reason "fan is failing"`,
+		Example: `  fermata node cordon node1 --reason "fan is failing"
+  fermata node cordon 'cn[001-004]'`,
 	}
 	c.Flags().StringVar(&req.Reason, "reason", "", "`text` to show with the node")
 	return o.cordoning(c, req)
 }
 
-// cordoning completes a command that sends req.
+// cordoning completes a command that sends req for each node.
 func (o *operator) cordoning(c *cobra.Command, req *api.CordonNodeRequest) *cobra.Command {
-	c.Args, c.ValidArgsFunction = verb.Names("NODE"), o.completeOneNode
-	c.RunE = func(c *cobra.Command, args []string) error {
-		req.Name = args[0]
-		return o.call(c.Context(), c.Name()+" node "+args[0], func(conn *remote.Conn) error {
-			node, err := conn.CordonNode(c.Context(), req)
-			if err != nil {
-				return err
-			}
-			return o.Print(view.OfNode(node))
+	return o.Reads(o.onNodes(c, func(ctx context.Context, conn *remote.Conn, nodes nodeList) error {
+		return printEach(ctx, o, nodes, func(name string) (view.Node, error) {
+			req.Name = name
+			node, err := conn.CordonNode(ctx, req)
+			return view.OfNode(node), err
 		})
-	}
-	return o.Reads(c)
+	}))
 }
 
 func newDrainCommand(o *operator) *cobra.Command {
-	var req api.DrainNodeRequest
-	c := &cobra.Command{
-		Use:   "drain NODE",
-		Short: "Move all clusters off a node",
-		Long: `Cordon a node, and move its clusters to other nodes, one after the other. Each
-cluster is checkpointed, and then restarted as a whole from that checkpoint. Its
-guests repeat what they have done in between.
+	var reason string
+	c := o.onNodes(&cobra.Command{
+		Use:   "drain NODE...",
+		Short: "Move all clusters off nodes",
+		Long: `Cordon the nodes, and move their clusters to other nodes, one after the other.
+Each cluster is checkpointed, and then restarted as a whole from that
+checkpoint. Its guests repeat what they have done in between.
 
 A cluster that cannot move keeps running. The report says why, and the exit
-status is 6 (busy). After an interrupt, the node stays cordoned.`,
-		Example:           `  fermata node drain node1 --reason "new kernel"`,
-		Args:              verb.Names("NODE"),
-		ValidArgsFunction: o.completeOneNode,
-		RunE: func(c *cobra.Command, args []string) error {
-			req.Name = args[0]
-			o.Env.OnInterrupt("no further cluster is moved, and a restart that has ended guests is completed")
-			return o.call(c.Context(), "drain node "+args[0], func(conn *remote.Conn) error {
-				event, err := o.follow(c.Context(), func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-					return conn.DrainNode(ctx, &req)
-				})
-				if err != nil {
-					return err
-				}
-				if event.GetDrain() == nil {
-					return wrongResult(event)
-				}
-				doc := view.OfDrain(event.GetDrain())
-				if err := o.Print(doc); err != nil {
-					return err
-				}
-				if i := slices.IndexFunc(doc.Clusters, func(c view.Drained) bool { return !c.Moved }); i >= 0 {
-					return fault.New(fault.Busy, "cluster %s was not moved: %s", doc.Clusters[i].Name, doc.Clusters[i].Problem)
-				}
-				return nil
-			})
-		},
-	}
-	c.Flags().StringVar(&req.Reason, "reason", "", "`text` to show with the node")
+status is 6 (busy). After an interrupt, the nodes stay cordoned.`,
+		Example: `  fermata node drain node1 --reason "new kernel"
+  fermata node drain 'cn[001-004]'`,
+	}, func(ctx context.Context, conn *remote.Conn, nodes nodeList) error {
+		o.Env.OnInterrupt("no further cluster is moved, and a restart that has ended guests is completed")
+		// No cluster must move to a node that is drained next. The first drain cordons its own node.
+		for _, name := range nodes.names[1:] {
+			req := &api.CordonNodeRequest{Name: name, Cordoned: true, Reason: reason}
+			if _, err := conn.CordonNode(ctx, req); err != nil {
+				return fmt.Errorf("cordon %s: %w", name, err)
+			}
+		}
+		var stuck error
+		err := printEach(ctx, o, nodes, func(name string) (view.Drain, error) {
+			doc, err := o.drainNode(ctx, conn, &api.DrainNodeRequest{Name: name, Reason: reason})
+			if i := slices.IndexFunc(doc.Clusters, func(c view.Drained) bool { return !c.Moved }); i >= 0 && stuck == nil {
+				stuck = fault.New(fault.Busy, "cluster %s was not moved: %s", doc.Clusters[i].Name, doc.Clusters[i].Problem)
+			}
+			return doc, err
+		})
+		return cmp.Or(err, stuck)
+	})
+	c.Flags().StringVar(&reason, "reason", "", "`text` to show with the node")
 	return o.Confirms(o.Follows(c), func(args []string) string {
-		return "this restarts every cluster that has guests on node " + args[0]
+		return "this restarts every cluster that has guests on node " + strings.Join(args, ",")
 	})
 }
 
+func (o *operator) drainNode(ctx context.Context, conn *remote.Conn, req *api.DrainNodeRequest) (view.Drain, error) {
+	event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+		return conn.DrainNode(ctx, req)
+	})
+	if err == nil && event.GetDrain() == nil {
+		err = wrongResult(event)
+	}
+	return view.OfDrain(event.GetDrain()), err
+}
+
 func newForgetCommand(o *operator) *cobra.Command {
-	return o.Reads(&cobra.Command{
-		Use:   "forget NODE",
-		Short: "Remove a lost node from the list",
+	return o.Reads(o.onNodes(&cobra.Command{
+		Use:   "forget NODE...",
+		Short: "Remove lost nodes from the list",
 		Long: `Remove a lost node, and its cordon, from the list of nodes. If its agent
 registers again, the node is back.`,
-		Example:           "  fermata node forget node1",
-		Args:              verb.Names("NODE"),
-		ValidArgsFunction: o.completeOneNode,
-		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "forget node "+args[0], func(conn *remote.Conn) error {
-				if _, err := conn.ForgetNode(c.Context(), &api.ForgetNodeRequest{Name: args[0]}); err != nil {
-					return err
-				}
-				return o.Print(view.Deleted{Deleted: args[0]})
-			})
-		},
-	})
+		Example: "  fermata node forget node1",
+	}, func(ctx context.Context, conn *remote.Conn, nodes nodeList) error {
+		return printEach(ctx, o, nodes, func(name string) (view.Deleted, error) {
+			_, err := conn.ForgetNode(ctx, &api.ForgetNodeRequest{Name: name})
+			return view.Deleted{Deleted: name}, err
+		})
+	}))
 }

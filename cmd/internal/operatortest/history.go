@@ -81,6 +81,9 @@ func (s *Server) SetRecovery(_ context.Context, r *api.SetRecoveryRequest) (*api
 
 // CordonNode returns the node with the cordon. It does not change the state.
 func (s *Server) CordonNode(ctx context.Context, r *api.CordonNodeRequest) (*api.NodeInfo, error) {
+	if err := s.note(r); err != nil {
+		return nil, err
+	}
 	n, err := s.GetNode(ctx, &api.GetNodeRequest{Name: r.GetName()})
 	if err == nil && r.GetCordoned() {
 		n.Cordon = r.GetReason()

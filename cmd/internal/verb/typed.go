@@ -20,7 +20,9 @@ const MaxHosts = 1 << 16
 
 var (
 	// pathWord matches the words that stand for a path in a help text.
-	pathWord = regexp.MustCompile(`^(?i)\[?(file|dir|directory|path|prefix|binary|specification)\b`)
+	pathWord = regexp.MustCompile(`^(?i)\[?(file|dir|directory|path|prefix|binary|specification|bundle)\b`)
+	// flagForm matches a flag. pflag takes it for the value of the flag before it, if that has none.
+	flagForm = regexp.MustCompile(`^(--[a-z][a-z-]*(=|$)|-[a-zA-Z]$)`)
 	// hostFlags take lists of hosts.
 	hostFlags = []string{"coordinator", "etcd", "host"}
 	// pathVariables are the variables of the environment that hold a path.
@@ -145,7 +147,12 @@ func canonicalOf(f *pflag.Flag, env *app.Env) func(string) (string, error) {
 			return strings.Join(hosts, ","), err
 		}
 	case (kind == "string" || kind == "stringArray") && pathWord.MatchString(word):
-		return func(s string) (string, error) { return expandPath(s, env.Getenv) }
+		return func(s string) (string, error) {
+			if flagForm.MatchString(s) {
+				return "", fmt.Errorf("the %s is missing; write ./%s if that is its name", strings.ToLower(word), s)
+			}
+			return expandPath(s, env.Getenv)
+		}
 	}
 	return nil
 }
