@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 
 	"fermata/experiments/labrun"
@@ -19,13 +20,15 @@ const release = "32f69e7"
 // top is the top of this source tree.
 const top = "../.."
 
-// needHistory declares a test that reads or builds an earlier commit.
+// needHistory declares a test that reads or builds an earlier commit. Such tests run side by side, because the
+// upgrade mostly waits for its guests.
 func needHistory(t *testing.T, tiers ...mustrun.Tier) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("builds an earlier release")
 	}
 	mustrun.Need(t, append(tiers, mustrun.Tools)...)
+	t.Parallel()
 }
 
 func must(t *testing.T, err error) {
@@ -60,9 +63,14 @@ func sourceOf(t *testing.T, commit string) string {
 	return dir
 }
 
+// building is held while a program is built.
+var building sync.Mutex
+
 // binaryOf returns the program of a commit, and builds it unless build/compat has it.
 func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
+	building.Lock()
+	defer building.Unlock()
 	path, err := filepath.Abs(filepath.Join(top, "build", "compat", commit, "fermata"))
 	must(t, err)
 	if _, err := os.Stat(path); err == nil {
@@ -79,6 +87,8 @@ func binaryOf(t *testing.T, commit string) string {
 // currentBinary builds the program of this source tree.
 func currentBinary(t *testing.T) string {
 	t.Helper()
+	building.Lock() // the later builds come from the cache
+	defer building.Unlock()
 	path := filepath.Join(t.TempDir(), "fermata")
 	must(t, labrun.Build(t.Context(), path))
 	return path

@@ -3,6 +3,7 @@ package compat
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"flag"
 	"fmt"
 	"io"
@@ -10,9 +11,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"fermata/experiments/labrun"
+	"fermata/imageio/basefile"
 	"fermata/imageio/repository"
 	"fermata/imageio/scrub"
 	"fermata/imageio/seal"
@@ -26,11 +29,26 @@ var write = flag.String("write", "", "let this `commit` write its repositories t
 var kept = []struct {
 	dir                 string
 	checkpoints, images int
+	manifests, packs    []uint32 // their versions (FORMAT.md); that of a sealed manifest is its envelope's
 }{
-	{dir: "1a7aed5/plain", checkpoints: 1},                // manifest 1, pack 1
-	{dir: "1a7aed5/encrypted", checkpoints: 1},            // pack 2
-	{dir: "32f69e7/plain", checkpoints: 2, images: 1},     // manifest 2 and 3, pack 1
-	{dir: "32f69e7/encrypted", checkpoints: 2, images: 1}, // pack 2
+	{dir: "1a7aed5/plain", checkpoints: 1, manifests: []uint32{1}, packs: []uint32{1}},
+	{dir: "1a7aed5/encrypted", checkpoints: 1, manifests: []uint32{1}, packs: []uint32{2}},
+	{dir: "32f69e7/plain", checkpoints: 2, images: 1, manifests: []uint32{2, 3}, packs: []uint32{1}},
+	{dir: "32f69e7/encrypted", checkpoints: 2, images: 1, manifests: []uint32{1}, packs: []uint32{2}},
+	{dir: "32f69e7/plain-references", checkpoints: 1, manifests: []uint32{2}, packs: []uint32{1, 3}},
+	{dir: "32f69e7/encrypted-references", checkpoints: 1, manifests: []uint32{1}, packs: []uint32{2, 4}},
+}
+
+// versionsOf returns the different versions of some files. A negative offset counts from the end of a file.
+func versionsOf(t *testing.T, dir, pattern string, offset int) (versions []uint32) {
+	t.Helper()
+	for _, path := range filesOf(t, dir, pattern) {
+		data, err := os.ReadFile(path)
+		must(t, err)
+		versions = append(versions, binary.LittleEndian.Uint32(data[(len(data)+offset)%len(data):]))
+	}
+	slices.Sort(versions)
+	return slices.Compact(versions)
 }
 
 func TestRepositories_OpenWhole(t *testing.T) {
@@ -41,7 +59,15 @@ func TestRepositories_OpenWhole(t *testing.T) {
 		t.Run(k.dir, func(t *testing.T) {
 			dir := t.TempDir()
 			must(t, os.CopyFS(dir, os.DirFS(filepath.Join("testdata", k.dir))))
-			cfg := repository.Config{Dir: filepath.Join(dir, "repository"), Key: keyIn(t, dir)}
+			base := filepath.Join(dir, "boot.raw")
+			must(t, os.WriteFile(base, bootDisk(), 0o644))
+			cfg := repository.Config{
+				Dir: filepath.Join(dir, "repository"), Key: keyIn(t, dir), Bases: &basefile.Local{Elsewhere: []string{base}},
+			}
+			manifests, packs := versionsOf(t, cfg.Dir, "clusters/[a-z]*/*", 8), versionsOf(t, cfg.Dir, "packs/*/*", -56)
+			if !slices.Equal(manifests, k.manifests) || !slices.Equal(packs, k.packs) {
+				t.Errorf("manifests of versions %v and packs of %v, want %v and %v", manifests, packs, k.manifests, k.packs)
+			}
 			got := check(t, cfg)
 			if got.Checkpoints != k.checkpoints || got.Images != k.images || got.ReadPacks != got.Packs ||
 				len(got.Unverified) > 0 {
@@ -110,16 +136,20 @@ func bootDisk() []byte {
 	return disk
 }
 
-// writeRepositories lets a lab of a commit take checkpoints, and copies its repositories to testdata.
+// writeRepositories lets a lab of a commit take checkpoints, and copies its repositories to testdata. It keeps
+// those that exist. A checkpoint refers to pages of a file only if no image has stored them.
 func writeRepositories(t *testing.T, commit string) {
 	needHistory(t, mustrun.QEMU, mustrun.NetNS)
-	binary := binaryOf(t, commit)
-	for _, kind := range []string{"plain", "encrypted"} {
+	program := binaryOf(t, commit)
+	for _, kind := range []string{"plain", "encrypted", "plain-references", "encrypted-references"} {
 		to := filepath.Join("testdata", commit, kind)
-		must(t, os.MkdirAll(filepath.Dir(to), 0o755))
-		must(t, os.Mkdir(to, 0o755)) // fails rather than replace a repository
+		if _, err := os.Stat(to); err == nil {
+			continue
+		}
+		must(t, os.MkdirAll(to, 0o755))
+		encrypted, references := strings.HasPrefix(kind, "encrypted"), strings.HasSuffix(kind, "references")
 		lab, err := labrun.NewScratchOf(t.Context(), "", "compat", 1, func(l *labrun.Lab) {
-			l.Fermata, l.Args = binary, append(l.Args, fmt.Sprint("--encrypt=", kind == "encrypted"))
+			l.Fermata, l.Args = program, append(l.Args, fmt.Sprint("--encrypt=", encrypted))
 		})
 		must(t, err)
 		t.Cleanup(func() { must(t, lab.End()) })
@@ -127,7 +157,7 @@ func writeRepositories(t *testing.T, commit string) {
 		base := filepath.Join(lab.Dir, "boot.raw")
 		must(t, os.WriteFile(base, bootDisk(), 0o644))
 		bases := map[string]string{"file": "path: " + base + ", format: raw"}
-		if bytes.Contains(output(t, "", binary, "--help"), []byte("\n  image ")) {
+		if !references && bytes.Contains(output(t, "", program, "--help"), []byte("\n  image ")) {
 			do("image", "add", "boot", base, "--format", "raw")
 			bases["image"] = "image: boot"
 		}
@@ -137,13 +167,15 @@ func writeRepositories(t *testing.T, commit string) {
 				"{name: %s, policies: {pause_budget: 1m}, guests: [{name: g, memory: 16MiB, disks: [{name: d, %s}]}]}",
 				name, bases[name])))
 			until(t, "the guest to write its disk", func() bool {
-				return bytes.Contains(output(t, "", binary, "--lab", lab.Dir, "cluster", "console", name, "g"), []byte("#"))
+				return bytes.Contains(output(t, "", program, "--lab", lab.Dir, "cluster", "console", name, "g"), []byte("#"))
 			})
 			must(t, lab.Command(t.Context(), io.Discard, &id, "checkpoint", name, "-o", "json"))
 			do("cluster", "stop", name)
 		}
 		if kind == "encrypted" {
 			do("checkpoints", "export", id.ID, "-f", filepath.Join(to, "export"), "--compression", "zstd")
+		}
+		if encrypted {
 			output(t, "", "cp", filepath.Join(lab.Dir, "repository.key"), filepath.Join(to, "key"))
 		}
 		must(t, lab.Lab.End())

@@ -109,16 +109,18 @@ func (s *site) startWorkers(guestDir string) {
 // them has found anything wrong.
 func (s *site) wantWorkersSound() {
 	s.t.Helper()
-	for _, guest := range []string{"g1", "g2"} {
-		var first, last progress
-		until(s.t, "guest "+guest+" to make progress", func() bool {
-			last = s.progressOf(guest)
-			if first.received == 0 || first.records == 0 {
-				first = last
+	waiting := map[string]progress{"g1": {}, "g2": {}} // with the first report of each
+	until(s.t, "both guests to make progress", func() bool {
+		for guest, first := range waiting {
+			switch last := s.progressOf(guest); {
+			case first.received == 0 || first.records == 0:
+				waiting[guest] = last
+			case last.received > first.received && last.records > first.records:
+				delete(waiting, guest)
 			}
-			return last.received > first.received && last.records > first.records
-		})
-	}
+		}
+		return len(waiting) == 0
+	})
 }
 
 // progress counts a guest's datagrams, and the records on its disk.
