@@ -78,6 +78,9 @@ func expandRanges(element string, room int) ([]string, error) {
 	if err != nil {
 		return nil, notHosts(element)
 	}
+	if len(tails) > room {
+		return tails, nil
+	}
 	var names []string
 	for part := range strings.SplitSeq(element[at[0]+1:at[1]-1], ",") {
 		m := rangeForm.FindStringSubmatch(strings.TrimSpace(part))

@@ -103,6 +103,18 @@ func TestHosts(t *testing.T) {
 	})
 }
 
+func TestHosts_RefusesManyRangesWithoutExpandingEach(t *testing.T) {
+	const limit = 1000
+	allocations := testing.AllocsPerRun(1, func() {
+		if _, err := typed.Hosts(strings.Repeat("[0-9]", 200), limit); err == nil {
+			t.Error("accepted")
+		}
+	})
+	if allocations > 20*limit {
+		t.Errorf("%v allocations for a limit of %d names", allocations, limit)
+	}
+}
+
 func TestExpand(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "a$HOME.d"), 0o700); err != nil {
