@@ -2,6 +2,7 @@ package spec
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -29,12 +30,19 @@ func Read(name string, data []byte, from Origin) (s *Spec, notices []string, err
 	return s, problems.notices, nil
 }
 
+// urlForm matches the beginning of a URL, which would pass for a relative path.
+var urlForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*://`)
+
 // expanded reads a path. insert returns what replaces a variable, given its value in the environment.
 func (p place) expanded(insert func(name, value string) string) (string, bool) {
 	path, ok := p.text()
 	from := p.in.origin
 	if !ok || from == nil || strings.Contains(path, "$${") { // whoever escapes a dollar sign means it
 		return path, ok
+	}
+	if urlForm.MatchString(path) {
+		p.problem("%s is a URL; give the path of a file that the nodes have", clip(path))
+		return "", false
 	}
 	path, err := typed.Expand(from.Dir, path, func(name string) string { return insert(name, from.Getenv(name)) })
 	if err != nil {

@@ -123,3 +123,12 @@ func TestDecode_RefusesWithoutMultiplyingItsInput(t *testing.T) {
 		}
 	}
 }
+
+func TestRead_TakesNoURLForARelativePath(t *testing.T) {
+	for _, url := range []string{"https://example.org/d.qcow2", "file:///srv/d.qcow2"} {
+		_, _, err := readTyped("/srv", "{name: c, guests: [{name: g, memory: 1G, kernel: '"+url+"'}]}")
+		if !strings.Contains(fmt.Sprint(err), "is a URL") {
+			t.Errorf("%s: %v", url, err)
+		}
+	}
+}
