@@ -183,7 +183,8 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	}
 	for {
 		result, err := c.take(ctx)
-		if err == nil || !c.spoiltByPowerOff(ctx) {
+		// Asking a node that cannot be reached would only delay the error.
+		if err == nil || fault.ClassOf(err) == fault.Unavailable || !c.spoiltByPowerOff(ctx) {
 			return result, err
 		}
 		c.Logger.Info("a guest has powered off during a checkpoint; taking it again", "cluster", c.cluster.Name, "error", err)
