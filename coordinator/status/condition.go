@@ -28,6 +28,9 @@ func condition(guests []*api.GuestStatus, answered map[string]*api.NodeInfo) (ap
 			if answered[g.GetNode()] == nil {
 				others = append(others, fmt.Sprintf("guest %s: node %s does not answer", g.GetName(), g.GetNode()))
 				state = api.ClusterState_CLUSTER_STATE_DEGRADED
+			} else if g.GetReason() != "" { // QEMU cannot stop a guest, or answer meanwhile, while a lazy disk waits
+				state = api.ClusterState_CLUSTER_STATE_DEGRADED
+				others = append(others, fmt.Sprintf("guest %s on node %s: %s", g.GetName(), g.GetNode(), g.GetReason()))
 			} else { // a slow monitor is not yet a failure
 				others = append(others, fmt.Sprintf("guest %s on node %s: its QEMU does not answer", g.GetName(), g.GetNode()))
 			}
