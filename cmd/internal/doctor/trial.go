@@ -26,7 +26,8 @@ const (
 	// signBudget limits the wait for a sign of life from the guest.
 	signBudget = time.Minute
 
-	pollInterval = 50 * time.Millisecond
+	// The pauses between polls grow, so that polling does not slow a slow machine down further.
+	firstPause, longestPause = 50 * time.Millisecond, 2 * time.Second
 
 	trialName = "doctor" // of the node, the cluster and the guest
 )
@@ -34,25 +35,27 @@ const (
 // sign is what the guest prints on its console.
 const sign = '#'
 
-// bootSector is the program of the guest. At each tick of the timer, it writes to its memory, its disk and its
-// console.
+// bootSector is the program of the guest. At every fourth tick of the timer, it writes to its memory, its
+// disk and its console.
 var bootSector = []byte{
 	0x31, 0xc0, // xor ax, ax
 	0x8e, 0xd8, // mov ds, ax
 	0x8e, 0xc0, // mov es, ax
-	0xfb,                   // loop: sti
-	0xf4,                   // hlt
+	0xb9, 0x04, 0x00, // again: mov cx, 4
+	0xfb,       // sleep: sti
+	0xf4,       // hlt
+	0xe2, 0xfc, // loop sleep
 	0xff, 0x06, 0x00, 0x80, // inc word [0x8000]
 	0xb8, 0x01, 0x03, // mov ax, 0x0301: write one sector
 	0xbb, 0x00, 0x80, // mov bx, 0x8000
 	0xb9, 0x02, 0x00, // mov cx, 2: the second one
 	0xba, 0x80, 0x00, // mov dx, 0x80: of the first disk
 	0xcd, 0x13, // int 0x13
-	0x72, 0xea, // jc loop
+	0x72, 0xe5, // jc again
 	0xba, 0xf8, 0x03, // mov dx, 0x3f8
 	0xb0, sign, // mov al, sign
 	0xee,       // out dx, al
-	0xeb, 0xe2, // jmp loop
+	0xeb, 0xdd, // jmp again
 }
 
 // trial takes a small guest through its whole life, in a private installation that has the settings of this
@@ -177,7 +180,7 @@ func (t *trial) connect(ctx context.Context) error {
 
 // until waits for a condition, unless a daemon ends.
 func (t *trial) until(ctx context.Context, holds func() bool) error {
-	return wait.Until(ctx, pollInterval, func() (bool, error) { return holds(), t.site.ended() })
+	return wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) { return holds(), t.site.ended() })
 }
 
 // awaitSign waits until the guest has printed another sign of life.
@@ -188,7 +191,7 @@ func (t *trial) awaitSign(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = wait.Until(ctx, pollInterval, func() (bool, error) {
+	err = wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) {
 		cluster, err := t.conn.GetCluster(ctx, &api.GetClusterRequest{Name: trialName})
 		for _, g := range cluster.GetGuests() {
 			if g.GetReason() != "" {
