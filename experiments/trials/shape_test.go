@@ -26,7 +26,7 @@ import (
 func TestCluster_OfUnlikeGuests(t *testing.T) {
 	r := newRig(t, 2)
 	r.app.Work = guests.RunCanary
-	r.app.Canary = guests.Canary{Rate: 200, SizeBytes: 300, SecondNIC: true, Length: 10 * time.Second}
+	r.app.Canary = guests.Canary{Rate: 200, SizeBytes: 300, SecondNIC: true, Length: time.Hour}
 	image := mustrun.GuestDir(t)
 	base := filepath.Join(r.Dir, "base.raw")
 	if err := os.WriteFile(base, bytes.Repeat([]byte("base"), 1<<20), 0o644); err != nil {
@@ -50,44 +50,35 @@ func TestCluster_OfUnlikeGuests(t *testing.T) {
 	r.start()
 	r.must(nil, "cluster", "create", "-f", spec)
 	r.must(nil, "cluster", "start", r.cluster)
-	begun := func(all map[string][]byte) (bool, error) {
-		for _, console := range all {
-			sending := false
-			labrun.Each(console, func(l guests.Line) {
-				if s, ok := l.Body.(guests.CanaryStatus); ok && s.Received > 200 {
-					sending = true
+	// flowing waits until each guest has received 200 datagrams since the first status on its console. They are
+	// numbered, so these reveal any that was lost before.
+	flowing := func(what string) {
+		t.Helper()
+		r.check(r.consoles().Await(t.Context(), bootBudget, what, func(all map[string][]byte) (bool, error) {
+			for name, console := range all {
+				var first, last guests.CanaryStatus
+				labrun.Each(console, func(l guests.Line) {
+					if s, ok := l.Body.(guests.CanaryStatus); ok {
+						if last = s; first.Phase == "" {
+							first = s
+						}
+					}
+				})
+				if last.Missing+last.Doubled+last.Reordered+last.Corrupt > 0 {
+					return false, fmt.Errorf("guest %s reports %+v", name, last)
 				}
-			})
-			if !sending {
-				return false, nil
+				if last.Received < first.Received+200 {
+					return false, nil
+				}
 			}
-		}
-		return true, nil
+			return true, nil
+		}))
 	}
-	if err := r.consoles().Await(t.Context(), bootBudget, "the canary over the second network", begun); err != nil {
-		t.Fatal(err)
-	}
+	flowing("the canary over the second network")
 	cp := r.checkpoint()
 	t.Logf("%d frames recorded", cp.FramesRecorded)
 	r.must(nil, "rollback", r.cluster, "--on", "g1=n2,g2=n1")
-	complete := func(all map[string][]byte) (bool, error) {
-		s, err := labrun.Summarise(all)
-		return s.CanaryComplete, err
-	}
-	if err := r.consoles().Await(t.Context(), bootBudget, "the canary's account", complete); err != nil {
-		t.Fatal(err)
-	}
-	all, err := r.consoles().Read(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := labrun.Summarise(all)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !s.Totals.Clean() || s.Totals.Sent < 2000 {
-		t.Errorf("canary: %+v", s.Totals)
-	}
+	flowing("the canary after the rollback")
 }
 
 // unreadable checks that no file of the repository contains any of words.
