@@ -72,7 +72,6 @@ const (
 func run(ctx context.Context, env *app.Env) error {
 	verb.ExpandVariables(env)
 	root := newRootCommand(env)
-	verb.AcceptTyped(root, env)
 	started := noteStart(root)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil || *started {
@@ -127,6 +126,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 			shell.Example = "  " + loadCompletion[shell.Name()]
 		}
 	}
+	verb.AcceptTyped(root, env)
 	return root
 }
 
