@@ -10,6 +10,7 @@ import (
 func TestLookAtNode_WakesOnlyTheClustersThatItConcerns(t *testing.T) {
 	const running, stopped = api.ClusterState_CLUSTER_STATE_RUNNING, api.ClusterState_CLUSTER_STATE_STOPPED
 	here, there := map[string]string{"g": "n1"}, map[string]string{"g": "n2"}
+	asked := store.Recovery{Phase: store.Asked}
 	for _, tc := range []struct {
 		store.Cluster
 		woken bool
@@ -17,7 +18,7 @@ func TestLookAtNode_WakesOnlyTheClustersThatItConcerns(t *testing.T) {
 		{store.Cluster{Name: "here", State: running, Assignments: here}, true},
 		{store.Cluster{Name: "there", State: running, Assignments: there}, false},
 		{store.Cluster{Name: "stopped", State: stopped, Assignments: here}, false},
-		{store.Cluster{Name: "waits", State: running, Assignments: there, Recovery: store.Recovery{Phase: store.Asked}}, true},
+		{store.Cluster{Name: "waits", State: running, Assignments: there, Recovery: asked}, true},
 	} {
 		k, waker := &Keeper{wakers: map[post]chan struct{}{}, interests: map[string]interest{}}, make(chan struct{}, 1)
 		for _, d := range duties {
