@@ -28,6 +28,13 @@ var rootScript string
 // keyFile is the name of the SSH key with which the rig and the machines log in.
 const keyFile = "id_ed25519"
 
+// slowClock is the name of the library that slows the machines' clocks down.
+const slowClock = "slowclock.so"
+
+// clockScript builds it in the directory of the run.
+const clockScript = `cc -shared -fPIC -O2 -Wall -o "$1/` + slowClock + `" experiments/site/scripts/slowclock.c
+`
+
 // mediaScript makes the disk that the machines mount at /media/site. Its arguments are the directory of the run,
 // and whether the run is short.
 const mediaScript = `media=$1/media
@@ -44,7 +51,7 @@ rm -r "$media"`
 // build makes all that the machines need, and describes them.
 func (s *site) build(ctx context.Context) error {
 	kernel, initrd := guests.ImageFiles(filepath.Join(s.source, "build", "guest"))
-	if err := result.Need([]string{"mmdebstrap", "mke2fs", "qemu-img", "make"}, kernel, initrd); err != nil {
+	if err := result.Need([]string{"mmdebstrap", "mke2fs", "qemu-img", "make", "cc"}, kernel, initrd); err != nil {
 		return err
 	}
 	key, err := newKey(filepath.Join(s.dir, keyFile))
@@ -59,7 +66,8 @@ func (s *site) build(ctx context.Context) error {
 	})
 	all.Go(func() error {
 		// QEMU 7.2 emulates SVM, too, but the machines' kernel has crashed under it.
-		return s.onHost(building, "make qemu-newer\n"+s.manual[makePackage]+mediaScript, s.dir, fmt.Sprint(s.short))
+		script := "make qemu-newer\n" + clockScript + s.manual[makePackage] + mediaScript
+		return s.onHost(building, script, s.dir, fmt.Sprint(s.short))
 	})
 	if err := all.Wait(); err != nil {
 		return err
@@ -67,7 +75,6 @@ func (s *site) build(ctx context.Context) error {
 	for i, version := range s.kernels {
 		m := &machine{
 			name: hostNames[i], index: i + 1, dir: s.dir, key: key, version: version,
-			cpus:   len(hostNames) / len(s.kernels), // two in all
 			qemu:   filepath.Join(s.source, "build", "qemu-newer", result.QEMU),
 			kernel: filepath.Join(root, "vmlinuz-"+version),
 		}

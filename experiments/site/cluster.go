@@ -17,8 +17,8 @@ const clusterName = "main"
 // to an emulated KVM takes half a millisecond, and each character on the console takes several.
 var work = guests.Cluster{
 	Count: 2, Work: guests.RunCanary | guests.RunDirty, Tick: time.Minute,
-	Canary: guests.Canary{Rate: 4, SizeBytes: 200, Length: 24 * time.Hour, Every: 5 * time.Second},
-	Writer: guests.Writer{MiB: 1, Rate: 0.125, Step: 250 * time.Millisecond, Every: 5 * time.Second},
+	Canary: guests.Canary{Rate: 4, SizeBytes: 200, Length: 24 * time.Hour, Every: 3 * time.Second},
+	Writer: guests.Writer{MiB: 1, Rate: 0.25, Step: 250 * time.Millisecond, Every: 3 * time.Second},
 }
 
 // writeSpec returns the command that writes cluster.yaml. It leaves machine type and processor to Fermata.

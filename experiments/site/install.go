@@ -71,12 +71,16 @@ func (s *site) install(ctx context.Context) error {
 	if err := s.awaitNodes(ctx); err != nil {
 		return err
 	}
-	if err := s.everywhere(ctx, s.manual[runDoctor]); err != nil {
-		return err
-	}
-	s.show("installed by docs/install.md on Linux %s, with swap, KSM and NFS; doctor agrees",
-		strings.Join(s.kernels, " and "))
+	s.show("installed by docs/install.md on Linux %s, with swap, KSM and NFS", strings.Join(s.kernels, " and "))
 	return nil
+}
+
+func (s *site) askDoctor(ctx context.Context) error {
+	err := s.everywhere(ctx, s.manual[runDoctor])
+	if err == nil {
+		s.show("doctor has launched, checkpointed and restarted a guest on each node")
+	}
+	return err
 }
 
 // awaitNodes returns when the coordinator can reach all nodes, and they can reach the repository.

@@ -22,8 +22,7 @@ import (
 // machine is an emulated node of the site.
 type machine struct {
 	name    string
-	index   int // from 1
-	cpus    int
+	index   int    // from 1
 	version string // of Linux
 	dir     string // of the run
 	qemu    string
@@ -44,9 +43,10 @@ func (m *machine) arguments() []string {
 	return []string{
 		"-name", m.name, "-nodefaults", "-display", "none", "-no-reboot", "-serial", "file:" + m.path("console"),
 		"-machine", "q35", "-accel", "tcg,tb-size=1024", "-cpu", "EPYC,+svm,+npt", "-m", "3G",
-		"-smp", strconv.Itoa(m.cpus),
-		"-kernel", m.kernel, "-append", "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet panic=-1 no_timer_check " +
-			"mitigations=off tsc=reliable cryptomgr.notests systemd.default_timeout_start_sec=900 " +
+		"-smp", "1", // with two, the emulated SVM has reset guests and locked up a processor
+		"-rtc", "clock=vm",
+		"-kernel", m.kernel, "-append", "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet loglevel=5 panic=-1 " +
+			"no_timer_check mitigations=off tsc=reliable cryptomgr.notests systemd.default_timeout_start_sec=900 " +
 			"systemd.hostname=" + m.name + " site.key=" + base64.StdEncoding.EncodeToString(m.key.PublicKey().Marshal()),
 		// What the machine has flushed survives the emulator in the host's page cache.
 		"-drive", "id=root,if=none,cache=unsafe,format=qcow2,file=" + m.path("qcow2"),
@@ -73,6 +73,7 @@ func (m *machine) powerOn(ctx context.Context) error {
 	}
 	var said bytes.Buffer
 	cmd := exec.Command(m.qemu, m.arguments()...)
+	cmd.Env = append(os.Environ(), "LD_PRELOAD="+filepath.Join(m.dir, slowClock))
 	cmd.Stderr, cmd.SysProcAttr = &said, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err

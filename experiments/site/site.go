@@ -43,6 +43,7 @@ var steps = []step{
 	{"booting the machines", false, (*site).boot},
 	{"setting up swap, KSM and NFS", false, (*site).prepare},
 	{"installing Fermata by docs/install.md", false, (*site).install},
+	{"running fermata doctor", true, (*site).askDoctor},
 	{"running the first cluster of docs/install.md", true, (*site).tryFirstCluster},
 	{"starting two Linux guests under KVM", false, (*site).startGuests},
 	{"taking live checkpoints", false, (*site).checkpointLive},
