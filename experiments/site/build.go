@@ -39,7 +39,7 @@ const clockScript = `cc -shared -fPIC -O2 -Wall -o "$1/` + slowClock + `" experi
 // and whether the run is short.
 const mediaScript = `media=$1/media
 mkdir -p "$media/guests" "$media/source/build"
-cp "$1/` + keyFile + `" build/package/*.deb "$media"
+cp "$1/` + keyFile + `" build/package/*.{deb,rpm} "$media"
 cp build/guest/{vmlinuz,initrd.img} "$media/guests"
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -xC "$media/source"
 [ "$2" = true ] || CGO_ENABLED=0 go test -c -o "$media" ./nodeagent/capture ./vmm/qemu/ramblock

@@ -22,9 +22,10 @@ var work = guests.Cluster{
 }
 
 // writeSpec returns the command that writes cluster.yaml. It leaves machine type and processor to Fermata.
-func writeSpec() string {
+// Each of defaults is a further key and value for all guests.
+func writeSpec(name string, defaults ...string) string {
 	text := `cat >cluster.yaml <<END
-name: ` + clusterName + `
+name: ` + name + `
 networks: [{name: lan}]
 placement: {policy: spread}
 defaults:
@@ -33,6 +34,7 @@ defaults:
   initrd: /srv/guests/initrd.img
   nics: [{network: lan}]
   disks: [{name: data, size: 64MiB}]
+  ` + strings.Join(defaults, "\n  ") + `
 guests:
 `
 	for i := 1; i <= work.Count; i++ {
@@ -41,12 +43,18 @@ guests:
 	return text + "END\n"
 }
 
-func (s *site) startGuests(ctx context.Context) error {
-	err := s.head.do(ctx, writeSpec()+"fermata cluster create -f cluster.yaml; fermata cluster start "+clusterName)
-	if err != nil {
+// start returns when the guests of a new cluster work.
+func (s *site) start(ctx context.Context, cluster string, defaults ...string) error {
+	const create = "fermata cluster create -f cluster.yaml; fermata cluster start "
+	if err := s.head.do(ctx, writeSpec(cluster, defaults...)+create+cluster); err != nil {
 		return err
 	}
-	if _, err := s.awaitWork(ctx, clusterName, 1); err != nil {
+	_, err := s.awaitWork(ctx, cluster, 1)
+	return err
+}
+
+func (s *site) startGuests(ctx context.Context) error {
+	if err := s.start(ctx, clusterName); err != nil {
 		return err
 	}
 	if _, err := s.guestsIn(ctx, "fermata-guests.service", "fermata-qemu"); err != nil {
@@ -145,6 +153,10 @@ func (s *site) checkpoint(ctx context.Context, cluster string) error {
 }
 
 func (s *site) checkpointLive(ctx context.Context) error {
+	// The power is cut next. The installation must be on disk by then, but Fermata gets no help.
+	if err := s.everywhere(ctx, "sync"); err != nil {
+		return err
+	}
 	for range 2 {
 		if err := s.checkpoint(ctx, clusterName); err != nil {
 			return err
@@ -163,13 +175,6 @@ func (s *site) restart(ctx context.Context, flags string) error {
 }
 
 func (s *site) cutPower(ctx context.Context) error {
-	// A site has not installed anything seconds before an outage.
-	if err := s.everywhere(ctx, "sync"); err != nil {
-		return err
-	}
-	if err := s.checkpoint(ctx, clusterName); err != nil {
-		return err
-	}
 	for _, m := range s.machines {
 		m.powerOff()
 	}

@@ -3,7 +3,8 @@
 // QEMU's emulator offers AMD's virtualisation extensions, so an emulated Debian 12 machine runs its guests
 // under real KVM. It also has systemd, logind, cgroup v2, swap, KSM, the kernel's NFS server and Slurm. The
 // commands that install Fermata come from docs/install.md and docs/slurm.md. This proves behaviour only:
-// times under two layers of emulation mean nothing.
+// times under two layers of emulation mean nothing. The machines' clocks run at a third of real time, see
+// scripts/slowclock.c.
 //
 //	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-o json]
 //

@@ -34,31 +34,70 @@ func (s *site) testKernel(ctx context.Context) error {
 	return err
 }
 
+// withSettings changes the settings of all agents with a sed script, calls use, and changes them back.
+func (s *site) withSettings(ctx context.Context, edit string, use func() error) error {
+	const restart = "\nsystemctl restart fermata-agent"
+	if err := s.everywhere(ctx, "sed -i.before '"+edit+"' /etc/fermata/agent.yaml"+restart); err != nil {
+		return err
+	}
+	if err := s.awaitAgents(ctx); err != nil {
+		return err
+	}
+	if err := use(); err != nil {
+		return err
+	}
+	return s.everywhere(ctx, "mv /etc/fermata/agent.yaml.before /etc/fermata/agent.yaml"+restart)
+}
+
+// rollBack takes a live checkpoint of a cluster, rolls it back, and stops it. check must pass on all machines
+// before and after.
+func (s *site) rollBack(ctx context.Context, cluster, check string) error {
+	if err := s.everywhere(ctx, check); err != nil {
+		return err
+	}
+	if err := s.checkpoint(ctx, cluster); err != nil {
+		return err
+	}
+	if err := s.head.do(ctx, "fermata rollback "+cluster); err != nil {
+		return err
+	}
+	if err := s.awaitContinued(ctx, cluster); err != nil {
+		return err
+	}
+	if err := s.everywhere(ctx, check); err != nil {
+		return err
+	}
+	return s.head.do(ctx, "fermata cluster stop "+cluster)
+}
+
 // useAnonymousMemory restarts the cluster as a node does whose kernel cannot write-protect shared memory.
 func (s *site) useAnonymousMemory(ctx context.Context) error {
-	err := s.everywhere(ctx, `cp /etc/fermata/agent.yaml .
-echo 'guest_memory: anonymous' >>/etc/fermata/agent.yaml; systemctl restart fermata-agent`)
+	err := s.withSettings(ctx, "$a guest_memory: anonymous", func() error {
+		if err := s.restart(ctx, ""); err != nil {
+			return err
+		}
+		return s.rollBack(ctx, clusterName, "pgrep -f '[m]emory-backend-ram'")
+	})
+	if err == nil {
+		s.show("with anonymous memory, a restart, a live checkpoint and a rollback lose nothing")
+	}
+	return err
+}
+
+func (s *site) useHugePages(ctx context.Context) error {
+	const cluster = "huge"
+	if err := s.everywhere(ctx, "sysctl -q vm.nr_hugepages=200"); err != nil {
+		return err
+	}
+	err := s.withSettings(ctx, "s|^memory_dir:.*|memory_dir: /dev/hugepages/fermata|", func() error {
+		if err := s.start(ctx, cluster, "huge_pages: true"); err != nil {
+			return err
+		}
+		return s.rollBack(ctx, cluster, `grep -q '^HugetlbPages: *[1-9]' /proc/$(pgrep -n -u fermata-qemu qemu)/status`)
+	})
 	if err != nil {
 		return err
 	}
-	if err := s.restart(ctx, ""); err != nil {
-		return err
-	}
-	if err := s.everywhere(ctx, "pgrep -f '[m]emory-backend-ram'"); err != nil {
-		return err
-	}
-	if err := s.checkpoint(ctx, clusterName); err != nil {
-		return err
-	}
-	if err := s.head.do(ctx, "fermata rollback "+clusterName); err != nil {
-		return err
-	}
-	if err := s.awaitContinued(ctx, clusterName); err != nil {
-		return err
-	}
-	s.show("with anonymous memory, a restart, a live checkpoint and a rollback lose nothing")
-	if err := s.head.do(ctx, "fermata cluster stop "+clusterName); err != nil {
-		return err
-	}
-	return s.everywhere(ctx, "cp agent.yaml /etc/fermata; systemctl restart fermata-agent")
+	s.show("guests get huge pages, and keep them through a live checkpoint and a rollback")
+	return s.everywhere(ctx, "sysctl -q vm.nr_hugepages=0")
 }

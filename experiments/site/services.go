@@ -15,6 +15,9 @@ func (s *site) survives(ctx context.Context, script string) error {
 	if err := s.head.do(ctx, script); err != nil {
 		return err
 	}
+	if err := s.awaitAgents(ctx); err != nil {
+		return err
+	}
 	after, err := s.guestsIn(ctx, "fermata-guests.service", "fermata-qemu")
 	if err != nil {
 		return err
@@ -41,17 +44,31 @@ kill -0 $plane`)
 	return err
 }
 
+// replaceScript upgrades and removes the deb package, and then does the same with the rpm package. Debian has no
+// rpm database in which dependencies could be found.
+const replaceScript = `replace() {
+	agent=$(systemctl show --property=MainPID --value fermata-agent)
+	$1
+	systemctl is-active fermata-agent
+	test "$(systemctl show --property=MainPID --value fermata-agent)" != "$agent"
+	$2 fermata
+	test ! -e /usr/bin/fermata
+	if systemctl is-active fermata-agent; then exit 1; fi
+}
+replace 'dpkg -i download/*.deb' 'dpkg -r'
+rpm -i --nodeps /media/site/*.rpm
+` + enableScript + `
+replace 'rpm -U --nodeps --force /media/site/*.rpm' 'rpm -e'
+`
+
+const enableScript = "systemctl enable --now fermata-coordinator fermata-agent"
+
 func (s *site) replacePackage(ctx context.Context) error {
-	err := s.survives(ctx, `agent=$(systemctl show --property=MainPID --value fermata-agent)
-dpkg -i download/*.deb
-test "$(systemctl show --property=MainPID --value fermata-agent)" != "$agent"
-dpkg -r fermata
-test ! -e /usr/bin/fermata
-`+s.installScript(s.head)+"systemctl enable --now fermata-coordinator fermata-agent")
-	if err == nil {
-		s.show("guests and their network survive an upgrade, a removal and an installation of the package")
+	if err := s.survives(ctx, replaceScript+s.installScript(s.head)+enableScript); err != nil {
+		return err
 	}
-	return err
+	s.show("guests and their network survive an upgrade, a removal and an installation of the deb and the rpm")
+	return nil
 }
 
 // shutDown checks that systemd ends guests and data plane with their unit. Otherwise it would wait for them

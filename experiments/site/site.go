@@ -46,14 +46,15 @@ var steps = []step{
 	{"running fermata doctor", true, (*site).askDoctor},
 	{"running the first cluster of docs/install.md", true, (*site).tryFirstCluster},
 	{"starting two Linux guests under KVM", false, (*site).startGuests},
-	{"taking live checkpoints", false, (*site).checkpointLive},
 	{"restarting, stopping and killing the agent", false, (*site).disturbAgent},
-	{"upgrading, removing and installing the package", true, (*site).replacePackage},
+	{"upgrading, removing and installing the packages", true, (*site).replacePackage},
+	{"taking live checkpoints", false, (*site).checkpointLive},
 	{"cutting the power, and restarting the cluster", false, (*site).cutPower},
 	{"testing capture beside KSM and swap", true, (*site).testKernel},
 	{"capturing anonymous memory, as on RHEL 9", true, (*site).useAnonymousMemory},
+	{"capturing huge pages", true, (*site).useHugePages},
 	{"setting up Slurm by docs/slurm.md", false, (*site).installSlurm},
-	{"running a job through a logout and its time limit", false, (*site).runJob},
+	{"running a job through a logout and its time limit", true, (*site).runJob},
 	{"shutting down beside running guests", false, (*site).shutDown},
 }
 

@@ -5,9 +5,20 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fermata/protocol/mustrun"
 )
 
 const source = "../.."
+
+// TestSite is the short form of "make demo-site". It keeps one processor busy.
+func TestSite(t *testing.T) {
+	mustrun.Need(t, mustrun.Root, mustrun.Site, mustrun.GuestImage)
+	o := options{source: source, kernels: []string{"6.1"}, short: true}
+	if _, err := perform(t.Context(), o, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // TestManual_EveryCommandIsRun finds commands in docs/install.md that no run would try.
 func TestManual_EveryCommandIsRun(t *testing.T) {

@@ -77,7 +77,7 @@ func (s *site) runJob(ctx context.Context) error {
 		return err
 	}
 	id, err := asUser(ctx, s.head, fmt.Sprintf("%scat >job.sh <<'END'\n%sEND\nsbatch --parsable --nodes=%d job.sh",
-		writeSpec(), s.manual[slurmJob], len(s.machines)))
+		writeSpec(clusterName), s.manual[slurmJob], len(s.machines)))
 	if err != nil {
 		return err
 	}

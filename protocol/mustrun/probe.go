@@ -43,7 +43,7 @@ func probe(tier Tier) error {
 	case Tools:
 		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
 	case Site:
-		return inPath("mmdebstrap", "rpm", "make")
+		return inPath("mmdebstrap", "rpm", "make", "cc")
 	case Cgroup:
 		_, err := CgroupDir()
 		return err

@@ -12,7 +12,7 @@ mapfile -t sources < <(apt-get indextargets --format 'deb $(REPO_URI) $(RELEASE)
 
 # These kernels have the drivers for NVMe and ext4 built in, so they need no RAM disk.
 packages=(linux-image-cloud-amd64 linux-image-6.12-cloud-amd64 tiny-initramfs
-	systemd-sysv udev dbus libpam-systemd kmod procps iproute2 openssh-server make
+	systemd-sysv udev dbus libpam-systemd kmod procps iproute2 openssh-server make rpm
 	qemu-system-x86 nfs-kernel-server slurmctld slurmd slurm-client munge libnss-extrausers)
 INITRD=No mmdebstrap --quiet --variant=apt --include="${packages[*]}" --dpkgopt=force-unsafe-io \
 	--dpkgopt='path-exclude=/usr/share/locale/*' bookworm "$root" "${sources[@]}"
