@@ -122,9 +122,9 @@ func (s *site) explain(ctx context.Context, failure error) {
 	}
 }
 
-// each calls f for all machines at once.
+// each calls f for all machines at once. A failure does not cancel the other calls, which would log root out.
 func (s *site) each(ctx context.Context, f func(context.Context, *machine) error) error {
-	all, ctx := errgroup.WithContext(ctx)
+	var all errgroup.Group
 	for _, m := range s.machines {
 		all.Go(func() error { return f(ctx, m) })
 	}
