@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -89,6 +91,12 @@ func TestAnonymousMemory_WorksLikeSharedMemory(t *testing.T) {
 	anonymous.awaitSteps()
 	if !anonymous.ram().OfProcess() {
 		t.Fatalf("memory %+v, want it anonymous", anonymous.ram())
+	}
+	// The flag mg offers memory to KSM, whether that runs or not. No checkpoint would be live where it does.
+	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps", anonymous.machine().PID))
+	need(t, err)
+	if regexp.MustCompile(`(?m)^VmFlags:.* mg\b`).Match(smaps) {
+		t.Error("KSM may merge the guest's memory")
 	}
 	anonymous.poke(kept, []byte{1})
 	anonymous.poke(excluded, []byte{1})

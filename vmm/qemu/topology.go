@@ -61,12 +61,17 @@ func (c Config) blockPaths() []string {
 	return paths
 }
 
-// machineMemory returns the option of -machine that names its memory, unless NUMA nodes do that.
-func (c Config) machineMemory() string {
-	if c.blocks() > 1 {
-		return ""
+// machineMemory returns the options of -machine for its memory. They name the backend, unless NUMA nodes do that.
+func (c Config) machineMemory() (options string) {
+	if c.AnonymousRAM {
+		// KSM would remove the write protection of the pages that it merges. The backend's own property "merge"
+		// does not help, because the machine marks each block as it is added (ram_block_add in system/physmem.c).
+		options = ",mem-merge=off"
 	}
-	return ",memory-backend=" + blockID(0)
+	if c.blocks() > 1 {
+		return options
+	}
+	return options + ",memory-backend=" + blockID(0)
 }
 
 // memoryArguments returns the RAM blocks, and the NUMA nodes that they belong to.
@@ -91,8 +96,7 @@ func (c Config) memoryObject(i int) string {
 		"x-use-canonical-path-for-ramblock-id": false,
 	}
 	if c.AnonymousRAM {
-		// KSM would remove the write protection of the pages that it merges.
-		object["qom-type"], object["merge"] = "memory-backend-ram", false
+		object["qom-type"] = "memory-backend-ram"
 	} else {
 		object["qom-type"], object["share"] = "memory-backend-file", true
 		object["mem-path"] = c.inheritedPath(c.inheritedBlock(i))
