@@ -93,7 +93,7 @@ func (s *site) useHugePages(ctx context.Context) error {
 		if err := s.start(ctx, cluster, "huge_pages: true"); err != nil {
 			return err
 		}
-		return s.rollBack(ctx, cluster, `grep -q '^HugetlbPages: *[1-9]' /proc/$(pgrep -n -u fermata-qemu qemu)/status`)
+		return s.rollBack(ctx, cluster, `grep -q '^HugetlbPages:\s*[1-9]' /proc/$(pgrep -n -u fermata-qemu qemu)/status`)
 	})
 	if err != nil {
 		return err
