@@ -13,6 +13,7 @@
 //
 //	term         the time of one leader: fenced writes, and one operation for each cluster
 //	operation    starts, stops, checkpoints and restarts clusters; a successor can finish each
+//	incarnate    replaces the guests of a cluster by those of a plan, for a start or restart
 //	keeper       checkpoints, recovers, deletes and verifies without a command
 //	job          gives clusters to the attempts of batch jobs
 //	nodeadmin    cordons, drains and forgets nodes

@@ -28,7 +28,7 @@ func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 	if err != nil {
 		return err
 	}
-	o.automatic = true
+	o.up.Automatic = true
 	_, err = r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
 		restart: o, holds: func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending },
 	})
@@ -53,14 +53,14 @@ func (o *conditional) plan(ctx context.Context) error {
 		return err
 	}
 	o.req.On = assign.AsPinned(s, o.found.Assignments).On
-	if err := o.restart.plan(ctx); err != nil || !o.automatic {
+	if err := o.restart.plan(ctx); err != nil || !o.up.Automatic {
 		return err
 	}
 	// The plan has read the whole checkpoint. Meanwhile the policy may have changed, or the node come back.
 	if err := o.confirm(ctx); err != nil {
 		return err
 	}
-	if f, _ := recovery.Observe(o.found, o.seen, o.Nodes.Lost); f.Causes == 0 {
+	if f, _ := recovery.Observe(o.found, o.up.Seen, o.Nodes.Lost); f.Causes == 0 {
 		return fault.New(fault.Busy, "the failure of cluster %s may be over", o.cluster)
 	}
 	return nil
@@ -79,7 +79,7 @@ func (o *conditional) confirm(ctx context.Context) (err error) {
 
 func (o *conditional) run(ctx context.Context) (*api.Event, error) {
 	result, err := o.restart.run(ctx)
-	if err == nil && o.automatic {
+	if err == nil && o.up.Automatic {
 		noticed := o.found.Recovery.Noticed
 		lost := min(noticed.Sub(o.source.taken), noticed.Sub(o.found.Lineage.Begun)) // it may have run from this checkpoint
 		result.GetRestart().LostWorkMs = uint64(max(lost, 0).Milliseconds())

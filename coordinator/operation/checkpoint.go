@@ -218,7 +218,7 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	if err := c.Archive.Own(ctx); err != nil {
 		return nil, err
 	}
-	epoch, err := c.nextEpoch(ctx, name, nil)
+	epoch, err := c.leader.NextEpoch(ctx, name, nil)
 	if err != nil {
 		return nil, err
 	}

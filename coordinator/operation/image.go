@@ -2,13 +2,11 @@ package operation
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"fermata/coordinator/record"
 	"fermata/imageio/baseimage"
-	"fermata/imageio/repository"
 )
 
 // findImages gives each disk the content that the name of its base image stands for now. It looks
@@ -34,20 +32,6 @@ func (s *start) findImages(ctx context.Context) (err error) {
 		slices.Sort(part.Packs)
 		part.Packs = slices.Compact(part.Packs)
 	}
-	s.target.images = images
-	return nil
-}
-
-// holdImages is hold for guests that boot afresh.
-func (r *raising) holdImages(ctx context.Context, tg target) error {
-	for name, img := range tg.images {
-		err := r.Archive.HoldImage(ctx, img, r.cluster, r.incarnation.Epoch)
-		if err != nil && !errors.Is(err, repository.ErrNotFound) {
-			err = r.withoutHold(fmt.Sprintf("the start has no hold on image %s; do not remove the image while the start runs", name), err)
-		}
-		if err != nil {
-			return err
-		}
-	}
+	s.target.Images = images
 	return nil
 }

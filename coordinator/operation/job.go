@@ -3,11 +3,9 @@ package operation
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"fermata/coordinator/history"
-	"fermata/coordinator/inventory"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -43,7 +41,7 @@ func (r *Runner) Resume(ctx context.Context, cluster string, oldest uint64, p Pr
 	if err != nil {
 		return nil, err
 	}
-	o.oldest = max(oldest, 1)
+	o.search.oldest = max(oldest, 1)
 	return r.do(ctx, store.Restart, cluster, "", o)
 }
 
@@ -83,27 +81,6 @@ func (r *Runner) admit(ctx context.Context, cluster string) error {
 		return nil
 	}
 	return r.Admit(ctx, cluster)
-}
-
-// registeredOf returns some nodes as they registered.
-func (r *Runner) registeredOf(ctx context.Context, names []string) (nodes []*api.NodeInfo, err error) {
-	err = r.Term.Surely(ctx, func(ctx context.Context) (err error) {
-		nodes, err = r.Store.NodesNamed(ctx, names)
-		return err
-	})
-	return nodes, err
-}
-
-// mayHaveGuests returns the nodes on which a start or restart that has failed ends guests. For a job, these are
-// only the nodes that it has used, because a site has many jobs.
-func (r *raising) mayHaveGuests() []*inventory.Node {
-	c, err := r.Store.Cluster(r.Term.Context(), r.cluster)
-	if err != nil || c.Job.ID == "" {
-		return r.seen.Usable()
-	}
-	return slices.DeleteFunc(r.seen.Usable(), func(v *inventory.Node) bool {
-		return len(c.GuestsOn(v.Info.GetName())) == 0 && len(inventory.Nodes{v}.Guests(r.cluster)) == 0
-	})
 }
 
 // tenant returns the job in which the restarted guests run, or nil. A dry run needs none.

@@ -32,7 +32,7 @@ func (s *start) settle(ctx context.Context, guests *spec.Spec, w assign.Wishes) 
 		s.keepMachines(ctx, guests)
 	}
 	var nodes []*api.NodeInfo
-	for _, v := range s.seen.Usable() {
+	for _, v := range s.up.Seen.Usable() {
 		nodes = append(nodes, v.Info)
 	}
 	if err := assign.Settle(guests, nodes, w); err != nil {

@@ -19,7 +19,7 @@ import (
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
-	"fermata/coordinator/hold"
+	"fermata/coordinator/incarnate"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/roundstore"
@@ -68,16 +68,16 @@ type Runner struct {
 	Config // immutable
 
 	records *roundstore.Records // immutable
+	leader  *incarnate.Leader   // immutable
 }
 
 // New returns the runner for a term. Call Adopt before any other method.
 func New(cfg Config) *Runner {
 	records := roundstore.New(roundstore.Config{Term: cfg.Term, Store: cfg.Store, Rounds: cfg.Rounds, Archive: cfg.Archive, Logger: cfg.Logger})
-	return &Runner{Config: cfg, records: records}
-}
-
-func (r *Runner) holds() hold.Holds {
-	return hold.Holds{Term: r.Term, Store: r.Store, Nodes: r.Nodes, Archive: r.Archive}
+	return &Runner{Config: cfg, records: records, leader: &incarnate.Leader{
+		Term: cfg.Term, Store: cfg.Store, Nodes: cfg.Nodes, Deployer: cfg.Deployer, Archive: cfg.Archive,
+		History: cfg.History, FenceCommand: cfg.FenceCommand, LeaseTTL: cfg.LeaseTTL, Clock: cfg.Clock, Logger: cfg.Logger,
+	}}
 }
 
 // operation is one operation on one cluster, which the caller has claimed for it. An
@@ -182,7 +182,7 @@ func (r *Runner) Adopt(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list operations: %w", err)
 	}
-	if err := r.holds().Adopt(ctx); err != nil {
+	if err := r.leader.Holds().Adopt(ctx); err != nil {
 		return fmt.Errorf("list clusters: %w", err)
 	}
 	for _, op := range ops {
@@ -264,6 +264,38 @@ func (r *Runner) revive(rec store.Operation) (operation, error) {
 	default:
 		return &stop{Runner: r, stored: rec}, nil
 	}
+}
+
+// carryOn completes a start or restart that another leader left unfinished. If its guests do not all exist, carryOn
+// plans and runs it again.
+func (r *Runner) carryOn(ctx context.Context, up *incarnate.Raise, o operation) error {
+	if done, err := up.CarryOn(ctx); done || err != nil {
+		return err
+	}
+	err := o.plan(ctx)
+	if err == nil {
+		_, err = o.run(ctx)
+	}
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if _, runs, lookErr := r.lookUp(ctx, up.Into); runs || lookErr != nil {
+		return errors.Join(err, lookErr)
+	}
+	// The cluster's record says how the cluster was left.
+	r.Logger.Error("operation that was begun again has failed", "cluster", up.Into, "error", err)
+	return nil
+}
+
+// failed cleans up after an error of a call with context ctx. It returns nil for nil.
+func failed(ctx context.Context, up *incarnate.Raise, err error) error {
+	if err == nil {
+		return nil
+	}
+	return up.Fail(asked(ctx, err))
 }
 
 // lookUp returns the operation on a cluster from the store. runs is false if there is none.

@@ -56,7 +56,7 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	}
 	s.progress(&api.Event{Step: deploy.StepDestroy})
 	if err = failpoint.Inject(lasts, failpoint.CoordinatorAfterRecord); err == nil {
-		err = s.endGuests(lasts, s.incarnationOf(s.name, s.cluster.Epoch), s.cluster)
+		err = s.endGuests(lasts, s.leader.Incarnation(s.name, s.cluster.Epoch), s.cluster)
 	}
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorAfterDestroy)
@@ -90,7 +90,7 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 	if err != nil {
 		return err
 	}
-	err = r.endGuests(ctx, r.incarnationOf(op.Cluster, c.Epoch), c)
+	err = r.endGuests(ctx, r.leader.Incarnation(op.Cluster, c.Epoch), c)
 	if ctx.Err() != nil {
 		return errors.Join(context.Cause(ctx), err)
 	}
@@ -103,16 +103,16 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 	if op.Kind == store.Stop {
 		return r.Term.End(op.Cluster, op.ID, settleStop(op.ID, state, reason))
 	}
-	return r.Term.End(op.Cluster, op.ID, settle(state, reason))
+	return r.Term.End(op.Cluster, op.ID, store.Settle(state, reason))
 }
 
-// settleStop is settle for the stop with this ID. If that has succeeded, the record notes it.
+// settleStop is store.Settle for the stop with this ID. If that has succeeded, the record notes it.
 func settleStop(id string, state api.ClusterState, reason string) func(*store.Cluster) error {
 	return func(c *store.Cluster) error {
 		if state == api.ClusterState_CLUSTER_STATE_STOPPED {
 			c.Completed = c.Completed.With(store.Completion{ID: id})
 		}
-		return settle(state, reason)(c)
+		return store.Settle(state, reason)(c)
 	}
 }
 
@@ -124,7 +124,7 @@ func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.
 	if c.Job.ID == "" {
 		infos, err = r.registered(ctx)
 	} else {
-		infos, err = r.registeredOf(ctx, c.AssignedNodes())
+		infos, err = r.leader.Registered(ctx, c.AssignedNodes())
 	}
 	if err != nil {
 		return err

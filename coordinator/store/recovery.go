@@ -45,6 +45,14 @@ func (c Cluster) Continues(checkpoint uint64) bool {
 	return checkpoint > c.Since || c.Lineage.Oldest <= checkpoint && checkpoint <= c.Lineage.Origin
 }
 
+// Settle returns a change that puts the cluster's record into a final state.
+func Settle(state api.ClusterState, reason string) func(*Cluster) error {
+	return func(c *Cluster) error {
+		c.State, c.Reason = state, ClipReason(reason)
+		return nil
+	}
+}
+
 // ShouldRun reports whether the desired state of the cluster is running.
 func (c Cluster) ShouldRun() bool {
 	const running = api.ClusterState_CLUSTER_STATE_RUNNING

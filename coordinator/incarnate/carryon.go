@@ -1,8 +1,7 @@
-package operation
+package incarnate
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -23,10 +22,10 @@ const (
 	allRun                  // every guest is running
 )
 
-// standing asks the nodes how far a cluster's incarnation has come that began in this epoch.
+// standing asks the nodes how far the guests of the latest attempt have come.
 // While a node holds its lease but does not answer, it asks again, for at most patience.
-func (r *Runner) standing(ctx context.Context, cluster string, epoch uint64, patience time.Duration) (standing, error) {
-	c, err := r.Store.Cluster(ctx, cluster)
+func (r *Raise) standing(ctx context.Context, patience time.Duration) (standing, error) {
+	c, err := r.Store.Cluster(ctx, r.Into)
 	if err != nil {
 		return notMade, err
 	}
@@ -36,7 +35,7 @@ func (r *Runner) standing(ctx context.Context, cluster string, epoch uint64, pat
 		if err != nil {
 			return false, err
 		}
-		now, sure = standingOf(seen, c, epoch)
+		now, sure = standingOf(seen, c, r.Epoch())
 		return sure || time.Since(begun) > patience, nil
 	})
 	return now, err
@@ -74,60 +73,46 @@ func standingOf(s inventory.Nodes, c store.Cluster, epoch uint64) (now standing,
 	return now, sure
 }
 
-// resume takes over the state that another leader has stored for the operation.
-func (r *raising) resume(rec store.Operation, in intent) {
-	r.op, r.incarnation, r.before, r.touched = rec.ID, r.incarnationOf(rec.Cluster, in.Epoch), in.Before, in.Touched
-	r.automatic = rec.By == history.Automatic
+// Resume takes over what another leader has stored for the operation.
+func (r *Raise) Resume(op store.Operation, in Intent) {
+	r.phase, r.op, r.before, r.incarnation = Recorded, op.ID, in.Before, r.Incarnation(op.Cluster, in.Epoch)
+	if in.Touched {
+		r.phase = Touched
+	}
+	r.Automatic = op.By == history.Automatic
 }
 
-// carryOn completes a start or restart that another leader left unfinished. If the nodes
-// have created every guest, it releases them. Otherwise it calls again, which begins the
-// operation from the start.
+// CarryOn completes the attempt of another leader, if the nodes have created every guest. Otherwise it returns false,
+// and the caller has to make a plan and run it.
 //
-// Preconditions: resume was called.
-func (r *raising) carryOn(ctx context.Context, again func(context.Context) error) error {
-	id, epoch := r.op, r.incarnation.Epoch
-	// Do not take guests for lost because their node is slow to answer.
-	now, err := r.standing(ctx, r.cluster, epoch, 2*r.LeaseTTL)
+// Preconditions: Resume was called.
+func (r *Raise) CarryOn(ctx context.Context) (done bool, err error) {
+	// No guest exists before the phase Touched, but the next plan must not take a slow node for lost either.
+	now, err := r.standing(ctx, 2*r.LeaseTTL)
 	if err != nil {
-		return err
+		return false, err
 	}
-	if now >= allMade {
-		// Release even guests that already run: their clocks are stepped while the gates
-		// are closed.
+	log := r.Logger.With("cluster", r.Into, "operation", r.op, "epoch", r.Epoch())
+	if r.phase == Touched && now >= allMade {
+		// Release even guests that already run: their clocks are stepped while the gates are closed.
 		switch err := r.releaseMade(ctx); {
 		case err == nil:
-			now = allRun
+			log.Info("all guests of the operation exist and run")
+			return true, r.Succeed()
 		case now == allRun:
-			return fmt.Errorf("release guests that run: %w", err) // and retry: guests that run must not be ended
+			return false, fmt.Errorf("release guests that run: %w", err) // and retry: guests that run must not be ended
 		default:
-			r.Logger.Warn("cannot release the guests that were created; creating them again", "cluster", r.cluster, "epoch", epoch, "error", err)
-			now = notMade
+			log.Warn("cannot release the guests that were created; creating them again", "error", err)
 		}
 	}
-	if now == allRun {
-		r.Logger.Info("all guests of the operation exist and run", "cluster", r.cluster, "operation", id, "epoch", epoch)
-		return r.succeed()
-	}
-	r.Logger.Warn("operation begins again", "cluster", r.cluster, "operation", id, "epoch", epoch)
-	if err = again(ctx); err == nil {
-		return nil
-	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	if _, runs, lookErr := r.lookUp(ctx, r.cluster); runs || lookErr != nil {
-		return errors.Join(err, lookErr)
-	}
-	// The cluster's record says how the cluster was left.
-	r.Logger.Error("operation that was begun again has failed", "cluster", r.cluster, "operation", id, "error", err)
-	return nil
+	log.Warn("operation begins again")
+	return false, nil
 }
 
 // releaseMade releases the guests that the previous coordinator created. It changes nothing
 // for guests that it had released as well.
-func (r *raising) releaseMade(ctx context.Context) error {
-	c, err := r.Store.Cluster(ctx, r.cluster)
+func (r *Raise) releaseMade(ctx context.Context) error {
+	c, err := r.Store.Cluster(ctx, r.Into)
 	if err != nil {
 		return err
 	}
@@ -139,6 +124,6 @@ func (r *raising) releaseMade(ctx context.Context) error {
 	for _, info := range infos {
 		nodes = append(nodes, deploy.NodeOf(info))
 	}
-	_, err = r.release(ctx, r.incarnation, nodes, r.stepClock, quiet)
+	_, err = r.release(ctx, nodes)
 	return err
 }

@@ -1,0 +1,41 @@
+package incarnate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"fermata/imageio/repository"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// hold protects the plan's checkpoint or base images from pruning. A repository that cannot
+// record the hold must not keep a cluster down, so hold fails only if they are gone.
+func (r *Raise) hold(ctx context.Context, plan Plan) error {
+	if plan.From.Epoch != 0 {
+		return r.held(r.Archive.Hold(ctx, plan.From.Cluster, plan.From.Epoch, r.Epoch()),
+			"the restart has no hold on its checkpoint; do not prune the repository while it runs")
+	}
+	for name, img := range plan.Images {
+		warning := fmt.Sprintf("the start has no hold on image %s; do not remove the image while the start runs", name)
+		if err := r.held(r.Archive.HoldImage(ctx, img, r.Into, r.Epoch()), warning); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// held takes the result of an attempt to hold something. Without the hold, the Raise continues with a warning, and
+// with eager disks: lazy ones would need the packs for longer.
+func (r *Raise) held(err error, warning string) error {
+	if err == nil || errors.Is(err, repository.ErrNotFound) {
+		return err
+	}
+	if r.incarnation.Disks == api.DiskLoading_DISK_LOADING_LAZY {
+		return fault.WithHint(err, "lazy disks need a hold on their data; leave out --lazy-disks")
+	}
+	r.incarnation.Disks = api.DiskLoading_DISK_LOADING_EAGER
+	r.Warn(string(r.Kind), warning, err)
+	return nil
+}

@@ -1,0 +1,152 @@
+package incarnate
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
+)
+
+// Phase is how far a Raise has come, as far as the store knows. It never decreases, not even for a further attempt.
+type Phase int
+
+// The phases, in their order.
+const (
+	Planning Phase = iota // nothing is stored, and nothing has changed
+	Recorded              // the operation is stored, and the cluster's record names the new incarnation
+	Touched               // guests of earlier incarnations may have been ended, and new ones may exist
+)
+
+// Intent is what a Raise stores with its operation, in the field Phase of store.Operation.
+type Intent struct {
+	Epoch      uint64          `json:"epoch"`                // of the incarnation that begins
+	Checkpoint uint64          `json:"checkpoint,omitempty"` // epoch of Plan.From
+	Oldest     uint64          `json:"oldest,omitempty"`
+	Request    json.RawMessage `json:"request"` // as protobuf JSON
+	Before     *Former         `json:"before,omitempty"`
+	Touched    bool            `json:"touched"` // the phase is Touched, and otherwise Recorded
+}
+
+// IntentOf decodes the intent of an operation, and its request.
+func IntentOf(op store.Operation, request Request) (Intent, error) {
+	var in Intent
+	err := json.Unmarshal(op.Phase, &in)
+	if err == nil {
+		err = protojson.Unmarshal(in.Request, request)
+	}
+	if err != nil {
+		return in, fault.Wrap(fault.Corrupt, err, "record of operation %s", op.ID)
+	}
+	return in, nil
+}
+
+// Former holds the fields of a cluster's record that a Raise changes when it is recorded.
+type Former struct {
+	State       api.ClusterState  `json:"state"`
+	Reason      string            `json:"reason,omitempty"`
+	Assignments map[string]string `json:"assignments,omitempty"`
+	Since       uint64            `json:"life,omitempty"`
+	Fencing     fencing.Policy    `json:"fencing,omitempty"`
+	Lineage     store.Lineage     `json:"lineage,omitzero"`
+	Reliability store.Reliability `json:"reliability,omitzero"`
+}
+
+func formerOf(c store.Cluster) *Former {
+	return &Former{
+		State: c.State, Reason: c.Reason, Assignments: c.Assignments, Since: c.Since,
+		Fencing: c.Fencing, Lineage: c.Lineage, Reliability: c.Reliability,
+	}
+}
+
+// restore resets the changed fields of the cluster's record.
+func (f *Former) restore(c *store.Cluster) error {
+	c.State, c.Reason, c.Assignments, c.Since = f.State, f.Reason, f.Assignments, f.Since
+	c.Fencing, c.Lineage, c.Reliability = f.Fencing, f.Lineage, f.Reliability
+	return nil
+}
+
+// record stores what the latest attempt is about to do.
+func (r *Raise) record(ctx context.Context, plan Plan) error {
+	change := func(c *store.Cluster) error { return r.replace(c, plan) }
+	if r.phase != Planning {
+		if err := r.advance(ctx, plan, r.phase); err != nil {
+			return err
+		}
+		return r.Term.Surely(ctx, func(ctx context.Context) error {
+			return r.Store.UpdateCluster(ctx, r.Term.Fence(), r.Into, change)
+		})
+	}
+	intent, err := r.intent(plan, Recorded)
+	if err != nil {
+		return err
+	}
+	asker := history.Current(ctx)
+	r.op, err = r.Term.Begin(ctx, store.Operation{
+		ID: asker.ID, By: asker.By, Kind: r.Kind, Cluster: r.Into, Epoch: r.incarnation.Epoch, Phase: intent,
+	}, change)
+	if err == nil {
+		r.phase = Recorded
+	}
+	return err
+}
+
+// replace changes the record of the cluster to that of the latest attempt. From then on, the nodes no longer
+// get leases for guests of earlier incarnations.
+func (r *Raise) replace(c *store.Cluster, plan Plan) (err error) {
+	if c.Spec, err = spec.WithPoliciesOf(c.Spec, plan.Spec); err != nil {
+		return err
+	}
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return err
+	}
+	r.incarnation.Fencing = s.Policies.Fencing()
+	c.Replace(store.Successor{
+		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Assignments: plan.Where, Fencing: r.incarnation.Fencing,
+		Attempt: r.Automatic && r.phase == Planning,
+	}, r.Clock.Now())
+	return nil
+}
+
+// advance stores a phase, and enters it.
+func (r *Raise) advance(ctx context.Context, plan Plan, to Phase) error {
+	intent, err := r.intent(plan, to)
+	if err != nil {
+		return err
+	}
+	err = r.Term.Surely(ctx, func(ctx context.Context) error {
+		return r.Store.AdvanceOperation(ctx, r.Term.Fence(), r.Into, r.op, intent)
+	})
+	if err != nil {
+		return fmt.Errorf("record %s: %w", r.Kind, err)
+	}
+	r.phase = to
+	return nil
+}
+
+func (r *Raise) intent(plan Plan, phase Phase) ([]byte, error) {
+	// The ID of the operation contains that of the request, and a successor of an earlier version would refuse the field.
+	stored := proto.Clone(r.Request).ProtoReflect()
+	stored.Clear(stored.Descriptor().Fields().ByName("request_id"))
+	request, err := protojson.Marshal(stored.Interface())
+	if err != nil {
+		return nil, fault.Wrap(fault.Internal, err, "encode the request")
+	}
+	intent, err := json.Marshal(Intent{
+		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Oldest: plan.Oldest, Request: request,
+		Before: r.before, Touched: phase == Touched,
+	})
+	if err != nil {
+		return nil, fault.Wrap(fault.Internal, err, "encode the intent")
+	}
+	return intent, nil
+}

@@ -1,0 +1,114 @@
+package operation
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/incarnate"
+	"fermata/coordinator/recovery"
+	"fermata/imageio/manifest"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// search finds the checkpoint for a restart: the one that the operator has named, or the newest intact one.
+type search struct {
+	up      *incarnate.Raise
+	cluster string // whose checkpoints are considered
+	named   uint64 // epoch of the requested checkpoint; 0: the newest intact one
+	newest  uint64 // newest epoch to consider if named is 0; 0: no limit
+	oldest  uint64 // likewise
+
+	left     []uint64         // epochs still to try, in order
+	suspects []manifest.Round // all that were found damaged
+	skipped  []string         // newer checkpoints found damaged, each with the reason
+	damage   error            // error of the last of them
+}
+
+// list finds the candidates.
+func (s *search) list(ctx context.Context) error {
+	if s.named != 0 {
+		s.left = []uint64{s.named}
+		return nil
+	}
+	all, err := s.up.Archive.Epochs(ctx, s.cluster)
+	if err != nil {
+		return err
+	}
+	s.left = slices.DeleteFunc(all, func(e uint64) bool { return s.newest != 0 && e > s.newest || e < s.oldest })
+	if len(s.left) == 0 {
+		return fault.New(fault.NotFound, "cluster %s has %w", s.cluster, recovery.ErrNoCheckpoint)
+	}
+	if !s.up.Automatic && s.oldest == 0 { // only a person may return to a state that was left
+		return nil
+	}
+	c, err := s.up.Store.Cluster(ctx, s.cluster)
+	if err != nil {
+		return err
+	}
+	if s.left = slices.DeleteFunc(s.left, func(epoch uint64) bool { return !c.Continues(epoch) }); len(s.left) == 0 {
+		return fault.New(fault.NotFound, "cluster %s has %w of its present run", s.cluster, recovery.ErrNoCheckpoint)
+	}
+	return nil
+}
+
+// next calls try with the remaining candidates, until it succeeds or fails for another reason than damage.
+func (s *search) next(ctx context.Context, try func(manifest.Round) error) error {
+	for len(s.left) > 0 {
+		from := manifest.Round{Cluster: s.cluster, Epoch: s.left[0]}
+		s.left = s.left[1:]
+		err := try(from)
+		if err == nil {
+			return nil
+		}
+		if !s.skip(ctx, from, err) {
+			return s.withSkipped(err)
+		}
+	}
+	return s.withSkipped(fault.Wrap(fault.Corrupt, s.damage,
+		"none of the checkpoints of cluster %s is intact (%d tried)", s.cluster, len(s.skipped)))
+}
+
+// skip notes that a checkpoint is damaged, if err says so, and reports whether another one may be tried.
+func (s *search) skip(ctx context.Context, c manifest.Round, err error) bool {
+	if fault.ClassOf(err) != fault.Corrupt {
+		return false
+	}
+	finding := fmt.Sprintf("%s: %s", c, text.OneLine(err))
+	s.suspects = append(s.suspects, c)
+	s.up.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: c.Cluster, Text: finding})
+	if s.named != 0 || ctx.Err() != nil {
+		return false
+	}
+	s.skipped, s.damage = append(s.skipped, finding), err
+	s.up.Logger.Warn("checkpoint is damaged, trying the one before it",
+		"cluster", c.Cluster, "epoch", c.Epoch, "error", err)
+	s.up.Progress(&api.Event{
+		Step: string(s.up.Kind), Text: fmt.Sprintf("%s is damaged, trying the one before it: %s", c, text.OneLine(err)),
+	})
+	return true
+}
+
+// withSkipped adds the checkpoints that were skipped to an error.
+func (s *search) withSkipped(err error) error {
+	if len(s.skipped) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (damaged and skipped: %s)", err, strings.Join(s.skipped, "; "))
+}
+
+// recordDamage verifies the checkpoints that the search has found damaged, so that lists,
+// retention and later checkpoints know of the damage. A verification reads every byte, so it
+// comes last, when no guest has to wait for it.
+func (s *search) recordDamage(ctx context.Context) {
+	for _, c := range s.suspects {
+		if err := s.up.Archive.ConfirmDamage(ctx, c.Cluster, c.Epoch, Progress(s.up.Progress).verified); err != nil {
+			s.up.Warn(stepVerify, fmt.Sprintf("the damage of %[1]s may not be recorded; "+
+				"run fermata checkpoints verify %[1]s before you prune the repository", c), err)
+		}
+	}
+}

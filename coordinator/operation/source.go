@@ -1,0 +1,110 @@
+package operation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"fermata/coordinator/assign"
+	"fermata/coordinator/incarnate"
+	"fermata/coordinator/record"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/imageio/manifest"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// source is the plan for a checkpoint that looks intact, with what a report says about it.
+type source struct {
+	incarnate.Plan
+	spec  *spec.Spec
+	disks map[string][]*api.DiskReport // by guest
+	taken time.Time
+}
+
+// inspect reads the metadata of a checkpoint and plans the restart. It changes nothing.
+func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, error) {
+	m, err := r.Archive.Intact(ctx, from.Cluster, from.Epoch)
+	if err != nil {
+		return nil, err
+	}
+	s, err := spec.Decode("specification of "+from.String(), m.Spec)
+	if err != nil {
+		return nil, fault.Wrap(fault.Corrupt, err, "")
+	}
+	if err := r.reconcile(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := r.checkClocks(s); err != nil {
+		return nil, err
+	}
+	job, err := r.tenant(ctx)
+	if err != nil {
+		return nil, err
+	}
+	images := make(map[string]*api.GuestImage, len(m.Guests))
+	for _, g := range m.Guests {
+		images[g.Name] = record.Image(g)
+		images[g.Name].Checkpoint = from.String()
+	}
+	assign.FollowImages(s, images)
+	plan := incarnate.Plan{Spec: m.Spec, From: from, Oldest: r.search.oldest}
+	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
+	if plan.Layout, err = assign.Guests(s, r.up.Seen, wishes); err != nil {
+		return nil, err
+	}
+	for i := range plan.Parts {
+		for _, g := range plan.Parts[i].Guests {
+			image := images[g.GetName()]
+			if image == nil {
+				return nil, fault.New(fault.Corrupt, "checkpoint %s has no image of guest %s", from, g.GetName())
+			}
+			if err := record.RestoreBases(g, image); err != nil {
+				return nil, fmt.Errorf("checkpoint %s: %w", from, err)
+			}
+			plan.Parts[i].Images = append(plan.Parts[i].Images, image)
+		}
+		plan.Parts[i].Packs = m.Packs
+	}
+	return &source{spec: s, Plan: plan, disks: record.Disks(m), taken: time.Unix(0, m.CreatedUnixNS)}, nil
+}
+
+// checkClocks refuses to step the clocks of guests without a guest agent.
+func (r *restart) checkClocks(s *spec.Spec) error {
+	if !r.req.GetStepClock() {
+		return nil
+	}
+	var mute []string
+	for _, g := range s.Guests {
+		if !g.GuestAgent {
+			mute = append(mute, g.Name)
+		}
+	}
+	if len(mute) == 0 {
+		return nil
+	}
+	return fault.New(fault.Invalid, "stepping clocks needs QEMU's guest agent, which was not configured "+
+		"(guest_agent: true) for %s when the checkpoint was taken; without it, let chrony (makestep 1 -1) or "+
+		"phc2sys correct the clock in the guest", strings.Join(mute, ", "))
+}
+
+// reconcile compares the machines in the checkpoint with those in the cluster's current
+// specification, if the cluster exists, and gives then its current policies.
+func (r *restart) reconcile(ctx context.Context, then *spec.Spec) error {
+	c, err := r.Store.Cluster(ctx, r.cluster)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		return nil
+	case err != nil:
+		return err
+	}
+	now, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return err
+	}
+	then.Policies.Inherit(now.Policies)
+	return spec.SameMachines(now, then)
+}
