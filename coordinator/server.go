@@ -245,6 +245,13 @@ func (s *operatorServer) Restart(req *api.RestartRequest, stream grpc.ServerStre
 	return ledEvents(stream, s.c, req, (*operation.Runner).Restart)
 }
 
+func (s *operatorServer) Branch(req *api.BranchRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+	if err := errors.Join(store.CheckName("cluster", req.GetName()), checkRestriction(req.GetOn(), req.GetNodes()), checkRequestID(req.GetRequestId())); err != nil {
+		return err
+	}
+	return ledEvents(stream, s.c, req, (*operation.Runner).Branch)
+}
+
 func (s *operatorServer) ListNodes(ctx context.Context, _ *api.ListNodesRequest) (*api.ListNodesReply, error) {
 	// Only the leader knows when each node was last seen. Clients also use this call to find
 	// the leader.

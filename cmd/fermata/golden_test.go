@@ -69,6 +69,7 @@ func TestOutput_Golden(t *testing.T) {
 		"checkpoints-delete":      {"checkpoints", "delete", "demo@1"},
 		"restart":                 {"restart", "demo"},
 		"restart-dry-run":         {"restart", "demo", "--dry-run", "--from", "2"},
+		"branch":                  {"branch", "demo@1", "--as", "trial", "--count", "2"},
 		"rollback":                {"rollback", "demo", "--from", "demo@1"},
 		"cluster-policy-recovery": {"cluster", "policy", "set", "demo", "--recovery", "auto", "--attempts", "5", "--recover-on", "node-lost"},
 		"checkpoint-begun":        {"checkpoint", "demo", "--wait=false"},

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"fermata/coordinator/record"
+	"fermata/imageio/manifest"
 )
 
 // Hold protects the packs of a checkpoint from being pruned until the restart into epoch,
@@ -13,16 +13,23 @@ import (
 //
 // On error: repository.ErrNotFound if the checkpoint has just been deleted.
 func (a *Archive) Hold(ctx context.Context, cluster string, checkpoint, epoch uint64) error {
+	return a.HoldFor(ctx, manifest.Round{Cluster: cluster, Epoch: checkpoint}, manifest.Round{Cluster: cluster, Epoch: epoch})
+}
+
+// HoldFor is like Hold, for an incarnation of any cluster.
+func (a *Archive) HoldFor(ctx context.Context, checkpoint, incarnation manifest.Round) error {
 	ctx, cancel := a.glance(ctx)
 	defer cancel()
-	m, err := a.storage(ctx).Manifest(ctx, cluster, checkpoint)
+	m, err := a.storage(ctx).Manifest(ctx, checkpoint.Cluster, checkpoint.Epoch)
 	if err != nil {
-		return fmt.Errorf("checkpoint %s: %w", record.ID(cluster, checkpoint), err)
+		return fmt.Errorf("checkpoint %s: %w", checkpoint, err)
 	}
-	if err := a.storage(ctx).NoteRestart(m.Round(), epoch); err != nil {
-		a.log.Warn("fermata repo prune may delete the checkpoint of this rollback", "cluster", cluster, "error", err)
+	if incarnation.Cluster == checkpoint.Cluster {
+		if err := a.storage(ctx).NoteRestart(checkpoint, incarnation.Epoch); err != nil {
+			a.log.Warn("fermata repo prune may delete the checkpoint of this rollback", "cluster", checkpoint.Cluster, "error", err)
+		}
 	}
-	return a.storage(ctx).Hold(ctx, m, epoch)
+	return a.storage(ctx).HoldFor(m, incarnation)
 }
 
 // LetGo releases the hold. If that fails, the next deletion of a checkpoint removes it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -14,7 +15,7 @@ import (
 // record the hold must not keep a cluster down, so hold fails only if they are gone.
 func (r *Raise) hold(ctx context.Context, plan Plan) error {
 	if plan.From.Epoch != 0 {
-		return r.held(r.Archive.Hold(ctx, plan.From.Cluster, plan.From.Epoch, r.Epoch()),
+		return r.held(r.Archive.HoldFor(ctx, plan.From, manifest.Round{Cluster: r.Into, Epoch: r.Epoch()}),
 			"the restart has no hold on its checkpoint; do not prune the repository while it runs")
 	}
 	for name, img := range plan.Images {

@@ -30,6 +30,7 @@ const (
 type Intent struct {
 	Epoch      uint64          `json:"epoch"`                // of the incarnation that begins
 	Checkpoint uint64          `json:"checkpoint,omitempty"` // epoch of Plan.From
+	Branch     bool            `json:"branch,omitempty"`     // Plan.From belongs to another cluster
 	Oldest     uint64          `json:"oldest,omitempty"`
 	Request    json.RawMessage `json:"request"` // as protobuf JSON
 	Before     *Former         `json:"before,omitempty"`
@@ -47,6 +48,12 @@ func IntentOf(op store.Operation, request Request) (Intent, error) {
 		return in, fault.Wrap(fault.Corrupt, err, "record of operation %s", op.ID)
 	}
 	return in, nil
+}
+
+// IsBranch reports whether an operation starts a checkpoint of another cluster.
+func IsBranch(op store.Operation) bool {
+	var in Intent
+	return json.Unmarshal(op.Phase, &in) == nil && in.Branch
 }
 
 // Former holds the fields of a cluster's record that a Raise changes when it is recorded.
@@ -110,12 +117,19 @@ func (r *Raise) replace(c *store.Cluster, plan Plan) (err error) {
 		return err
 	}
 	r.incarnation.Fencing = s.Policies.Fencing()
-	c.Replace(store.Successor{
-		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Assignments: plan.Where, Fencing: r.incarnation.Fencing,
+	next := store.Successor{
+		Epoch: r.incarnation.Epoch, Assignments: plan.Where, Fencing: r.incarnation.Fencing,
 		Attempt: r.Automatic && r.phase == Planning,
-	}, r.Clock.Now())
+	}
+	if !r.branches(plan) { // a lineage has only the cluster's own epochs
+		next.Checkpoint = plan.From.Epoch
+	}
+	c.Replace(next, r.Clock.Now())
 	return nil
 }
+
+// branches reports whether the guests of a plan come from a checkpoint of another cluster.
+func (r *Raise) branches(plan Plan) bool { return plan.From.Epoch != 0 && plan.From.Cluster != r.Into }
 
 // advance stores a phase, and enters it.
 func (r *Raise) advance(ctx context.Context, plan Plan, to Phase) error {
@@ -143,7 +157,7 @@ func (r *Raise) intent(plan Plan, phase Phase) ([]byte, error) {
 	}
 	intent, err := json.Marshal(Intent{
 		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Oldest: plan.Oldest, Request: request,
-		Before: r.before, Touched: phase == Touched,
+		Branch: r.branches(plan), Before: r.before, Touched: phase == Touched,
 	})
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the intent")

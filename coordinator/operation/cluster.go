@@ -23,13 +23,17 @@ func (r *Runner) CreateCluster(ctx context.Context, req *api.CreateClusterReques
 		return nil, err
 	}
 	if store.IsJobCluster(s.Name) {
-		return nil, fault.New(fault.Invalid, "cluster %s: names of the form job-NUMBER-… are reserved for batch jobs", s.Name)
+		return nil, reservedName(s.Name)
 	}
 	err = r.History.Run(ctx, &api.Operation{Kind: history.Create, Cluster: s.Name}, func(ctx context.Context) (_ history.Result, err error) {
 		c, err = r.create(ctx, s)
 		return history.Result{}, err
 	})
 	return c, err
+}
+
+func reservedName(cluster string) error {
+	return fault.New(fault.Invalid, "cluster %s: names of the form job-NUMBER-… are reserved for batch jobs", cluster)
 }
 
 func (r *Runner) create(ctx context.Context, s *spec.Spec) (*api.Cluster, error) {

@@ -2,6 +2,7 @@ package operation
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func (r *restart) answer(_ context.Context, c store.Cluster, done store.Completi
 	if err != nil {
 		return nil, err
 	}
-	from := manifest.Round{Cluster: r.search.cluster, Epoch: done.Checkpoint}
+	from := manifest.Round{Cluster: r.search.cluster, Epoch: cmp.Or(done.Checkpoint, r.search.named)}
 	report := r.report(&source{spec: s, Plan: incarnate.Plan{Layout: assign.Layout{Where: c.Assignments}, From: from}})
 	report.Warnings = []string{"the restart succeeded, but its report was lost; see fermata operations show " + done.ID}
 	return &api.Event{Result: &api.Event_Restart{Restart: report}}, nil

@@ -258,6 +258,9 @@ func (r *Runner) revive(rec store.Operation) (operation, error) {
 	case store.Start:
 		return r.reviveStart(rec)
 	case store.Restart:
+		if incarnate.IsBranch(rec) {
+			return r.reviveBranch(rec)
+		}
 		return r.reviveRestart(rec)
 	case store.Checkpoint:
 		return &checkpoint{Runner: r, stored: rec}, nil

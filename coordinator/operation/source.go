@@ -35,7 +35,13 @@ func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, er
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
 	}
-	if err := r.reconcile(ctx, s); err != nil {
+	canonical := m.Spec
+	if from.Cluster == r.cluster {
+		err = r.reconcile(ctx, s)
+	} else if s, err = s.Branch(r.cluster); err == nil {
+		canonical, err = s.Encode()
+	}
+	if err != nil {
 		return nil, err
 	}
 	if err := r.checkClocks(s); err != nil {
@@ -51,7 +57,7 @@ func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, er
 		images[g.Name].Checkpoint = from.String()
 	}
 	assign.FollowImages(s, images)
-	plan := incarnate.Plan{Spec: m.Spec, From: from, Oldest: r.search.oldest}
+	plan := incarnate.Plan{Spec: canonical, From: from, Oldest: r.search.oldest}
 	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
 	if plan.Layout, err = assign.Guests(s, r.up.Seen, wishes); err != nil {
 		return nil, err

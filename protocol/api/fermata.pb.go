@@ -2326,6 +2326,99 @@ func (x *RestartRequest) GetRequestId() string {
 	return ""
 }
 
+type BranchRequest struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	CheckpointId string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // CLUSTER@EPOCH
+	Name         string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                     // of the new cluster
+	// As in RestartRequest:
+	On            map[string]string `protobuf:"bytes,3,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Nodes         []string          `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	StepClock     bool              `protobuf:"varint,5,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`
+	Disks         DiskLoading       `protobuf:"varint,6,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	RequestId     string            `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BranchRequest) Reset() {
+	*x = BranchRequest{}
+	mi := &file_fermata_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BranchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BranchRequest) ProtoMessage() {}
+
+func (x *BranchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
+func (*BranchRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *BranchRequest) GetCheckpointId() string {
+	if x != nil {
+		return x.CheckpointId
+	}
+	return ""
+}
+
+func (x *BranchRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BranchRequest) GetOn() map[string]string {
+	if x != nil {
+		return x.On
+	}
+	return nil
+}
+
+func (x *BranchRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *BranchRequest) GetStepClock() bool {
+	if x != nil {
+		return x.StepClock
+	}
+	return false
+}
+
+func (x *BranchRequest) GetDisks() DiskLoading {
+	if x != nil {
+		return x.Disks
+	}
+	return DiskLoading_DISK_LOADING_AUTO
+}
+
+func (x *BranchRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2334,7 +2427,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2439,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2452,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 type ListNodesReply struct {
@@ -2371,7 +2464,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2476,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2489,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -2415,7 +2508,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2427,7 +2520,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2533,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -2461,7 +2554,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2566,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2579,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -2520,7 +2613,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2532,7 +2625,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2545,7 +2638,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -2572,7 +2665,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2677,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2690,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -2625,7 +2718,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2730,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2743,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -2683,7 +2776,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2788,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2801,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -2726,7 +2819,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2738,7 +2831,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2751,7 +2844,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 type ReadHistoryRequest struct {
@@ -2766,7 +2859,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2778,7 +2871,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2791,7 +2884,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -2832,7 +2925,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +2937,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +2950,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -2891,7 +2984,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +2996,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3009,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -2995,7 +3088,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3100,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3113,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Operation) GetId() string {
@@ -3110,7 +3203,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3122,7 +3215,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3135,7 +3228,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3161,7 +3254,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3173,7 +3266,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3186,7 +3279,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3206,7 +3299,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3311,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3324,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -3257,7 +3350,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3362,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3375,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -3304,7 +3397,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3316,7 +3409,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3329,7 +3422,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -3370,7 +3463,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3475,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3488,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3422,7 +3515,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3434,7 +3527,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3447,7 +3540,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -3475,7 +3568,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3580,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3593,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -3539,7 +3632,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +3644,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +3657,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -3641,7 +3734,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3746,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3759,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Event) GetStep() string {
@@ -3820,7 +3913,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3832,7 +3925,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3845,7 +3938,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Cluster) GetName() string {
@@ -3969,7 +4062,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4074,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4087,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -4122,7 +4215,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4134,7 +4227,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4147,7 +4240,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NICStatus) GetName() string {
@@ -4279,7 +4372,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4291,7 +4384,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4304,7 +4397,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -4555,7 +4648,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4567,7 +4660,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4580,7 +4673,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *GuestReport) GetName() string {
@@ -4878,7 +4971,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +4983,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +4996,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DiskReport) GetName() string {
@@ -4973,7 +5066,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4985,7 +5078,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4998,7 +5091,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -5105,7 +5198,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5117,7 +5210,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5130,7 +5223,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -5184,7 +5277,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5196,7 +5289,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5209,7 +5302,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -5265,7 +5358,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5277,7 +5370,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5290,7 +5383,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Damage) GetObject() string {
@@ -5350,7 +5443,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5362,7 +5455,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5375,7 +5468,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -5573,7 +5666,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5585,7 +5678,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5598,7 +5691,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -5643,7 +5736,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +5748,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +5761,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Processor) GetAccel() string {
@@ -5718,7 +5811,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +5823,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +5836,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -5780,7 +5873,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5792,7 +5885,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5805,7 +5898,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -5852,7 +5945,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +5957,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +5970,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -5948,7 +6041,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6053,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6066,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -6005,7 +6098,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6017,7 +6110,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6030,7 +6123,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -6067,7 +6160,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6079,7 +6172,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6092,7 +6185,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -6130,7 +6223,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6142,7 +6235,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6155,7 +6248,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -6180,7 +6273,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6192,7 +6285,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6298,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -6242,7 +6335,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6254,7 +6347,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6267,7 +6360,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -6437,7 +6530,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6449,7 +6542,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6462,7 +6555,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -6505,7 +6598,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6610,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6623,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *User) GetUid() uint32 {
@@ -6568,7 +6661,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6580,7 +6673,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6593,7 +6686,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -6642,7 +6735,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6654,7 +6747,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6667,7 +6760,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -6719,7 +6812,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6731,7 +6824,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6744,7 +6837,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -6853,7 +6946,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6865,7 +6958,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6878,7 +6971,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NICSpec) GetName() string {
@@ -6930,7 +7023,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6942,7 +7035,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6955,7 +7048,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Peer) GetNode() string {
@@ -6990,7 +7083,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7002,7 +7095,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7015,7 +7108,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -7053,7 +7146,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7065,7 +7158,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7078,7 +7171,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -7163,7 +7256,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7175,7 +7268,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7188,7 +7281,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -7216,7 +7309,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7228,7 +7321,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7241,7 +7334,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -7283,7 +7376,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7295,7 +7388,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7308,7 +7401,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -7380,7 +7473,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7392,7 +7485,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7405,7 +7498,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -7439,7 +7532,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7451,7 +7544,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7464,7 +7557,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -7490,7 +7583,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7595,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7608,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -7535,7 +7628,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7547,7 +7640,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7560,7 +7653,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -7586,7 +7679,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7598,7 +7691,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7704,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -7631,7 +7724,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7643,7 +7736,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7656,7 +7749,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -7681,7 +7774,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7693,7 +7786,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7706,7 +7799,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -7721,7 +7814,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7733,7 +7826,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7746,7 +7839,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -7793,7 +7886,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7805,7 +7898,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7818,7 +7911,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -7906,7 +7999,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7918,7 +8011,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7931,7 +8024,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 type CutRoundRequest struct {
@@ -7943,7 +8036,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7955,7 +8048,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7968,7 +8061,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -7986,7 +8079,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7998,7 +8091,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8011,7 +8104,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 type PersistRoundRequest struct {
@@ -8023,7 +8116,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8128,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8141,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -8069,7 +8162,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8081,7 +8174,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8094,7 +8187,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -8134,7 +8227,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8146,7 +8239,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8159,7 +8252,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -8232,7 +8325,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8244,7 +8337,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8257,7 +8350,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -8330,7 +8423,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8342,7 +8435,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8355,7 +8448,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -8407,7 +8500,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8419,7 +8512,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8432,7 +8525,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -8480,7 +8573,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8492,7 +8585,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8505,7 +8598,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -8530,7 +8623,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8542,7 +8635,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8555,7 +8648,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -8696,6 +8789,19 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\n" +
 	" \x01(\tR\trequestId\x1a5\n" +
+	"\aOnEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x02\n" +
+	"\rBranchRequest\x12#\n" +
+	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x121\n" +
+	"\x02on\x18\x03 \x03(\v2!.fermata.v1.BranchRequest.OnEntryR\x02on\x12\x14\n" +
+	"\x05nodes\x18\x04 \x03(\tR\x05nodes\x12\x1d\n" +
+	"\n" +
+	"step_clock\x18\x05 \x01(\bR\tstepClock\x12-\n" +
+	"\x05disks\x18\x06 \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tR\trequestId\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
@@ -9324,7 +9430,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\x98\x11\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xd2\x11\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -9342,7 +9448,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\rGetCheckpoint\x12 .fermata.v1.GetCheckpointRequest\x1a\x16.fermata.v1.Checkpoint\x12L\n" +
 	"\x10VerifyCheckpoint\x12#.fermata.v1.VerifyCheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12Z\n" +
 	"\x10DeleteCheckpoint\x12#.fermata.v1.DeleteCheckpointRequest\x1a!.fermata.v1.DeleteCheckpointReply\x12:\n" +
-	"\aRestart\x12\x1a.fermata.v1.RestartRequest\x1a\x11.fermata.v1.Event0\x01\x12E\n" +
+	"\aRestart\x12\x1a.fermata.v1.RestartRequest\x1a\x11.fermata.v1.Event0\x01\x128\n" +
+	"\x06Branch\x12\x19.fermata.v1.BranchRequest\x1a\x11.fermata.v1.Event0\x01\x12E\n" +
 	"\tListNodes\x12\x1c.fermata.v1.ListNodesRequest\x1a\x1a.fermata.v1.ListNodesReply\x12;\n" +
 	"\aGetNode\x12\x1a.fermata.v1.GetNodeRequest\x1a\x14.fermata.v1.NodeInfo\x12A\n" +
 	"\n" +
@@ -9390,7 +9497,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -9432,92 +9539,94 @@ var file_fermata_proto_goTypes = []any{
 	(*DeleteCheckpointRequest)(nil), // 37: fermata.v1.DeleteCheckpointRequest
 	(*DeleteCheckpointReply)(nil),   // 38: fermata.v1.DeleteCheckpointReply
 	(*RestartRequest)(nil),          // 39: fermata.v1.RestartRequest
-	(*ListNodesRequest)(nil),        // 40: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 41: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 42: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 43: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 44: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 45: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 46: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 47: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 48: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 49: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 50: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 51: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 52: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 53: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 54: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 55: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 56: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 57: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 58: fermata.v1.ConsoleChunk
-	(*TraceRequest)(nil),            // 59: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 60: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 61: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 62: fermata.v1.Event
-	(*Cluster)(nil),                 // 63: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 64: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 65: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 66: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 67: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 68: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 69: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 70: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 71: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 72: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 73: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 74: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 75: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 76: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 77: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 78: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 79: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 80: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 81: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 82: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 83: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 84: fermata.v1.GuestSpec
-	(*Topology)(nil),                // 85: fermata.v1.Topology
-	(*User)(nil),                    // 86: fermata.v1.User
-	(*GuestHooks)(nil),              // 87: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 88: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 89: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 90: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 91: fermata.v1.Peer
-	(*PeerCard)(nil),                // 92: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 93: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 94: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 95: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 96: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 97: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 98: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 99: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 100: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 101: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 102: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 103: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 104: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 105: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 106: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 107: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 108: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 109: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 110: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 111: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 112: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 113: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 114: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 115: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 116: fermata.v1.FinishRoundReply
-	nil,                             // 117: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 118: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 119: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 120: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*BranchRequest)(nil),           // 40: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 41: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 42: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 43: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 44: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 45: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 46: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 47: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 48: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 49: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 50: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 51: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 52: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 53: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 54: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 55: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 56: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 57: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 58: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 59: fermata.v1.ConsoleChunk
+	(*TraceRequest)(nil),            // 60: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 61: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 62: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 63: fermata.v1.Event
+	(*Cluster)(nil),                 // 64: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 65: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 66: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 67: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 68: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 69: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 70: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 71: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 72: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 73: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 74: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 75: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 76: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 77: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 78: fermata.v1.Uplink
+	(*UplinkStatus)(nil),            // 79: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 80: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 81: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 82: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 83: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 84: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 85: fermata.v1.GuestSpec
+	(*Topology)(nil),                // 86: fermata.v1.Topology
+	(*User)(nil),                    // 87: fermata.v1.User
+	(*GuestHooks)(nil),              // 88: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 89: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 90: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 91: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 92: fermata.v1.Peer
+	(*PeerCard)(nil),                // 93: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 94: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 95: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 96: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 97: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 98: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 99: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 100: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 101: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 102: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 103: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 104: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 105: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 106: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 107: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 108: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 109: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 110: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 111: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 112: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 113: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 114: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 115: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 116: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 117: fermata.v1.FinishRoundReply
+	nil,                             // 118: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 119: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 120: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 121: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 122: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	63,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	117, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	64,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	118, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -9527,180 +9636,184 @@ var file_fermata_proto_depIdxs = []int32{
 	1,   // 9: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	66,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	118, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	67,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	119, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	73,  // 15: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	46,  // 16: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	51,  // 17: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	52,  // 18: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	4,   // 19: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	52,  // 20: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	61,  // 21: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	63,  // 22: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	66,  // 23: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	69,  // 24: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	71,  // 25: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	45,  // 26: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	5,   // 27: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	64,  // 28: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	78,  // 29: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	64,  // 30: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	26,  // 31: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	5,   // 32: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	29,  // 33: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	9,   // 34: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	6,   // 35: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	65,  // 36: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	7,   // 37: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	119, // 38: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	67,  // 39: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	2,   // 40: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	68,  // 41: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	70,  // 42: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	68,  // 43: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	72,  // 44: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	64,  // 45: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	78,  // 46: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	74,  // 47: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	9,   // 48: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	120, // 49: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	75,  // 50: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	76,  // 51: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	8,   // 52: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	77,  // 53: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	73,  // 54: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	82,  // 55: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	81,  // 56: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	81,  // 57: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	82,  // 58: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	89,  // 59: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	90,  // 60: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	88,  // 61: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	87,  // 62: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	9,   // 63: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	86,  // 64: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	85,  // 65: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	114, // 66: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	92,  // 67: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	82,  // 68: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	84,  // 69: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	91,  // 70: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	112, // 71: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	77,  // 72: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 73: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 74: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	93,  // 75: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	97,  // 76: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	82,  // 77: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	82,  // 78: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	64,  // 79: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	82,  // 80: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	82,  // 81: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	104, // 82: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 83: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 84: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	104, // 85: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	104, // 86: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	111, // 87: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	112, // 88: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	67,  // 89: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	114, // 90: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	88,  // 91: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	113, // 92: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	97,  // 93: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	104, // 94: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 95: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 96: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 97: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 98: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 99: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 100: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 101: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 102: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 103: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 104: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 105: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 106: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 107: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 108: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 109: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 110: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 111: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	42,  // 112: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	43,  // 113: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	44,  // 114: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	47,  // 115: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	49,  // 116: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	53,  // 117: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	55,  // 118: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	56,  // 119: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	57,  // 120: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	59,  // 121: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 122: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 123: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 124: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	79,  // 125: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	83,  // 126: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	94,  // 127: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	93,  // 128: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	98,  // 129: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	100, // 130: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	102, // 131: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	57,  // 132: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	59,  // 133: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	105, // 134: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	107, // 135: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	109, // 136: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	115, // 137: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	63,  // 138: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 139: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	63,  // 140: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	62,  // 141: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	62,  // 142: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 143: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	63,  // 144: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	63,  // 145: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	62,  // 146: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	52,  // 147: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 148: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 149: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	66,  // 150: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	62,  // 151: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 152: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	62,  // 153: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	41,  // 154: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	73,  // 155: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	73,  // 156: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	62,  // 157: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	48,  // 158: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	50,  // 159: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	54,  // 160: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	52,  // 161: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	52,  // 162: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	58,  // 163: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	60,  // 164: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	62,  // 165: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 166: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 167: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	80,  // 168: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	73,  // 169: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	95,  // 170: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	96,  // 171: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	99,  // 172: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	101, // 173: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	103, // 174: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	58,  // 175: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	60,  // 176: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	106, // 177: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	108, // 178: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	110, // 179: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	116, // 180: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	138, // [138:181] is the sub-list for method output_type
-	95,  // [95:138] is the sub-list for method input_type
-	95,  // [95:95] is the sub-list for extension type_name
-	95,  // [95:95] is the sub-list for extension extendee
-	0,   // [0:95] is the sub-list for field type_name
+	120, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	0,   // 16: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
+	74,  // 17: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	47,  // 18: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	52,  // 19: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	53,  // 20: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	4,   // 21: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	53,  // 22: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	62,  // 23: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	64,  // 24: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	67,  // 25: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	70,  // 26: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	72,  // 27: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	46,  // 28: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	5,   // 29: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	65,  // 30: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	79,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	65,  // 32: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	26,  // 33: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	5,   // 34: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	29,  // 35: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	9,   // 36: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	6,   // 37: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	66,  // 38: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	7,   // 39: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	121, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	68,  // 41: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	2,   // 42: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	69,  // 43: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	71,  // 44: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	69,  // 45: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	73,  // 46: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	65,  // 47: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	79,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	75,  // 49: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	9,   // 50: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	122, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	76,  // 52: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	77,  // 53: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	8,   // 54: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	78,  // 55: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	74,  // 56: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	83,  // 57: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	82,  // 58: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	82,  // 59: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	83,  // 60: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	90,  // 61: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	91,  // 62: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	89,  // 63: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	88,  // 64: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	9,   // 65: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	87,  // 66: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	86,  // 67: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	115, // 68: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	93,  // 69: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	83,  // 70: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	85,  // 71: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	92,  // 72: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	113, // 73: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	78,  // 74: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	0,   // 75: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 76: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	94,  // 77: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	98,  // 78: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	83,  // 79: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 80: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	65,  // 81: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	83,  // 82: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 83: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	105, // 84: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 85: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 86: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	105, // 87: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	105, // 88: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	112, // 89: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	113, // 90: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	68,  // 91: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	115, // 92: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	89,  // 93: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	114, // 94: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	98,  // 95: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	105, // 96: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 97: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 98: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 99: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 100: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 101: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 102: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 103: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 104: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 105: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 106: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 107: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 108: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 109: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 110: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 111: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 112: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 113: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	41,  // 114: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	43,  // 115: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	44,  // 116: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	45,  // 117: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	48,  // 118: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	50,  // 119: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	54,  // 120: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	56,  // 121: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	57,  // 122: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	58,  // 123: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	60,  // 124: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 125: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 126: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 127: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	80,  // 128: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	84,  // 129: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	95,  // 130: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	94,  // 131: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	99,  // 132: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	101, // 133: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	103, // 134: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	58,  // 135: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	60,  // 136: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	106, // 137: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	108, // 138: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	110, // 139: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	116, // 140: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	64,  // 141: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 142: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	64,  // 143: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	63,  // 144: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	63,  // 145: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 146: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	64,  // 147: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	64,  // 148: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	63,  // 149: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	53,  // 150: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 151: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 152: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	67,  // 153: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	63,  // 154: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 155: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	63,  // 156: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	63,  // 157: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	42,  // 158: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	74,  // 159: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	74,  // 160: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	63,  // 161: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	49,  // 162: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	51,  // 163: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	55,  // 164: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	53,  // 165: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	53,  // 166: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	59,  // 167: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	61,  // 168: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	63,  // 169: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 170: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 171: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	81,  // 172: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	74,  // 173: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	96,  // 174: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	97,  // 175: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	100, // 176: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	102, // 177: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	104, // 178: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	59,  // 179: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	61,  // 180: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	107, // 181: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	109, // 182: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	111, // 183: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	117, // 184: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	141, // [141:185] is the sub-list for method output_type
+	97,  // [97:141] is the sub-list for method input_type
+	97,  // [97:97] is the sub-list for extension type_name
+	97,  // [97:97] is the sub-list for extension extendee
+	0,   // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -9709,7 +9822,7 @@ func file_fermata_proto_init() {
 		return
 	}
 	file_fermata_proto_msgTypes[21].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[53].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[54].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -9722,7 +9835,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   112,
+			NumMessages:   114,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

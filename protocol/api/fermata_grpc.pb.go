@@ -42,6 +42,7 @@ const (
 	Operator_VerifyCheckpoint_FullMethodName = "/fermata.v1.Operator/VerifyCheckpoint"
 	Operator_DeleteCheckpoint_FullMethodName = "/fermata.v1.Operator/DeleteCheckpoint"
 	Operator_Restart_FullMethodName          = "/fermata.v1.Operator/Restart"
+	Operator_Branch_FullMethodName           = "/fermata.v1.Operator/Branch"
 	Operator_ListNodes_FullMethodName        = "/fermata.v1.Operator/ListNodes"
 	Operator_GetNode_FullMethodName          = "/fermata.v1.Operator/GetNode"
 	Operator_CordonNode_FullMethodName       = "/fermata.v1.Operator/CordonNode"
@@ -95,6 +96,9 @@ type OperatorClient interface {
 	// Restart restarts a cluster from a checkpoint. It rolls back a running cluster only if
 	// the request allows that.
 	Restart(ctx context.Context, in *RestartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
+	// Branch starts a checkpoint as a new cluster, whether the original runs or not. Its result is
+	// a RestartReport.
+	Branch(ctx context.Context, in *BranchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	ListNodes(ctx context.Context, in *ListNodesRequest, opts ...grpc.CallOption) (*ListNodesReply, error)
 	GetNode(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*NodeInfo, error)
 	// CordonNode sets whether guests may be placed on a node. Its guests keep running.
@@ -339,6 +343,25 @@ func (c *operatorClient) Restart(ctx context.Context, in *RestartRequest, opts .
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_RestartClient = grpc.ServerStreamingClient[Event]
 
+func (c *operatorClient) Branch(ctx context.Context, in *BranchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_Branch_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[BranchRequest, Event]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_BranchClient = grpc.ServerStreamingClient[Event]
+
 func (c *operatorClient) ListNodes(ctx context.Context, in *ListNodesRequest, opts ...grpc.CallOption) (*ListNodesReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListNodesReply)
@@ -371,7 +394,7 @@ func (c *operatorClient) CordonNode(ctx context.Context, in *CordonNodeRequest, 
 
 func (c *operatorClient) DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_DrainNode_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_DrainNode_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -400,7 +423,7 @@ func (c *operatorClient) ForgetNode(ctx context.Context, in *ForgetNodeRequest, 
 
 func (c *operatorClient) ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_ReadHistory_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[7], Operator_ReadHistory_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -449,7 +472,7 @@ func (c *operatorClient) CancelOperation(ctx context.Context, in *CancelOperatio
 
 func (c *operatorClient) Console(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[7], Operator_Console_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_Console_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -468,7 +491,7 @@ type Operator_ConsoleClient = grpc.ServerStreamingClient[ConsoleChunk]
 
 func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_Trace_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_Trace_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -487,7 +510,7 @@ type Operator_TraceClient = grpc.ServerStreamingClient[TraceChunk]
 
 func (c *operatorClient) BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_BeginAttempt_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[10], Operator_BeginAttempt_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -561,6 +584,9 @@ type OperatorServer interface {
 	// Restart restarts a cluster from a checkpoint. It rolls back a running cluster only if
 	// the request allows that.
 	Restart(*RestartRequest, grpc.ServerStreamingServer[Event]) error
+	// Branch starts a checkpoint as a new cluster, whether the original runs or not. Its result is
+	// a RestartReport.
+	Branch(*BranchRequest, grpc.ServerStreamingServer[Event]) error
 	ListNodes(context.Context, *ListNodesRequest) (*ListNodesReply, error)
 	GetNode(context.Context, *GetNodeRequest) (*NodeInfo, error)
 	// CordonNode sets whether guests may be placed on a node. Its guests keep running.
@@ -647,6 +673,9 @@ func (UnimplementedOperatorServer) DeleteCheckpoint(context.Context, *DeleteChec
 }
 func (UnimplementedOperatorServer) Restart(*RestartRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method Restart not implemented")
+}
+func (UnimplementedOperatorServer) Branch(*BranchRequest, grpc.ServerStreamingServer[Event]) error {
+	return status.Error(codes.Unimplemented, "method Branch not implemented")
 }
 func (UnimplementedOperatorServer) ListNodes(context.Context, *ListNodesRequest) (*ListNodesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListNodes not implemented")
@@ -963,6 +992,17 @@ func _Operator_Restart_Handler(srv interface{}, stream grpc.ServerStream) error 
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_RestartServer = grpc.ServerStreamingServer[Event]
+
+func _Operator_Branch_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(BranchRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).Branch(m, &grpc.GenericServerStream[BranchRequest, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_BranchServer = grpc.ServerStreamingServer[Event]
 
 func _Operator_ListNodes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListNodesRequest)
@@ -1293,6 +1333,11 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Restart",
 			Handler:       _Operator_Restart_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Branch",
+			Handler:       _Operator_Branch_Handler,
 			ServerStreams: true,
 		},
 		{

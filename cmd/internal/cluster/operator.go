@@ -35,6 +35,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newCheckpointsCommand(op, checkpoints),
 		newRestartCommand(op),
 		newRollbackCommand(op),
+		newBranchCommand(op),
 		newTraceCommand(op),
 		newNodeCommand(op),
 		newEventsCommand(op),

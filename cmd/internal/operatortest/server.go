@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -303,6 +304,26 @@ func (s *Server) Restart(r *api.RestartRequest, stream grpc.ServerStreamingServe
 	}
 	return send(stream, &api.Event{Step: "create", Node: "node1", Guest: "a", DoneBytes: 1, TotalBytes: 2},
 		&api.Event{Result: &api.Event_Restart{Restart: report}})
+}
+
+// Branch places the guests of the checkpoint's cluster where they are. It refuses a name that ends in -3.
+func (s *Server) Branch(r *api.BranchRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+	if err := s.note(r); err != nil {
+		return err
+	}
+	of, _, _ := strings.Cut(r.GetCheckpointId(), "@")
+	c, err := s.cluster(of)
+	if err != nil {
+		return err
+	}
+	if strings.HasSuffix(r.GetName(), "-3") {
+		return fault.New(fault.NoSpace, "no node has room for guest a")
+	}
+	report := &api.RestartReport{CheckpointId: r.GetCheckpointId(), RestartUs: 412_000}
+	for _, g := range c.GetGuests() {
+		report.Plan = append(report.Plan, &api.Assignment{Guest: g.GetName(), Node: g.GetNode(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus()})
+	}
+	return send(stream, &api.Event{Result: &api.Event_Restart{Restart: report}})
 }
 
 // ListNodes returns all nodes.

@@ -46,6 +46,13 @@ func (c *Conn) Restart(ctx context.Context, req *api.RestartRequest, opts ...grp
 	return c.repeatable(ctx, func(to api.OperatorClient) (events, error) { return to.Restart(ctx, req, opts...) })
 }
 
+// Branch starts a checkpoint as a new cluster. It repeats the request as TakeCheckpoint does.
+func (c *Conn) Branch(ctx context.Context, req *api.BranchRequest, opts ...grpc.CallOption) (events, error) {
+	req = proto.CloneOf(req)
+	req.RequestId = orNewID(req.GetRequestId())
+	return c.repeatable(ctx, func(to api.OperatorClient) (events, error) { return to.Branch(ctx, req, opts...) })
+}
+
 // orNewID returns id, or a random one if it is empty. Operators see it as part of the operation's ID.
 func orNewID(id string) string { return cmp.Or(id, strings.ToLower(rand.Text()[:16])) }
 

@@ -74,19 +74,8 @@ func (d Restart) WriteTable(w io.Writer) error {
 	if _, err := fmt.Fprintln(w, head); err != nil {
 		return err
 	}
-	for _, note := range []struct {
-		what  string
-		about []string
-	}{
-		{"clock not stepped", d.ClockNotStepped}, {"not ended", d.NotEnded},
-		{"firmware replaced", d.FirmwareReplaced}, {"memory missing", d.MemoryMissing},
-		{"warning", d.Warnings},
-	} {
-		for _, s := range note.about {
-			if _, err := fmt.Fprintf(w, "%s: %s\n", note.what, render.Clean(s)); err != nil {
-				return err
-			}
-		}
+	if err := d.writeNotes(w, ""); err != nil {
+		return err
 	}
 	if len(d.Plan) == 0 {
 		return nil
@@ -99,6 +88,25 @@ func (d Restart) WriteTable(w io.Writer) error {
 		return err
 	}
 	return writeDisks(w, d.Plan, func(a Assignment) (string, []GuestDisk) { return a.Guest, a.Disks })
+}
+
+// writeNotes writes what the operator should know about the restart. Each line begins with prefix.
+func (d Restart) writeNotes(w io.Writer, prefix string) error {
+	for _, note := range []struct {
+		what  string
+		about []string
+	}{
+		{"clock not stepped", d.ClockNotStepped}, {"not ended", d.NotEnded},
+		{"firmware replaced", d.FirmwareReplaced}, {"memory missing", d.MemoryMissing},
+		{"warning", d.Warnings},
+	} {
+		for _, s := range note.about {
+			if _, err := fmt.Fprintf(w, "%s%s: %s\n", prefix, note.what, render.Clean(s)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func joined(words []string) string { return strings.Join(words, ",") }

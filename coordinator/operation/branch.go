@@ -1,0 +1,136 @@
+package operation
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"fermata/coordinator/incarnate"
+	"fermata/coordinator/record"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/status"
+	"fermata/coordinator/store"
+	"fermata/coordinator/term"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// branch is a restart from a checkpoint of another cluster. It does not claim that cluster, which may be running.
+type branch struct {
+	*restart
+	fresh bool // the store did not know the name; set by plan
+}
+
+// Branch starts a checkpoint as a new cluster. If it fails, the new cluster is gone again.
+func (r *Runner) Branch(ctx context.Context, req *api.BranchRequest, p Progress) (*api.Event, error) {
+	b, err := r.branching(req, p)
+	if err != nil {
+		return nil, err
+	}
+	end, err := r.Term.UsePacks(ctx, term.Work{Text: "branch of " + req.GetCheckpointId(), Cluster: b.search.cluster})
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	return r.doOnce(ctx, store.Restart, b.cluster, req.GetRequestId(), b)
+}
+
+func (r *Runner) branching(req *api.BranchRequest, p Progress) (*branch, error) {
+	of, epoch, err := record.ParseID(req.GetCheckpointId())
+	name := req.GetName()
+	switch {
+	case err != nil:
+		return nil, err
+	case name == of:
+		return nil, fault.New(fault.Invalid, "a branch needs another name than its original, %s", of)
+	case store.IsJobCluster(name):
+		return nil, reservedName(name)
+	}
+	up := r.leader.Raise(incarnate.Order{
+		Kind: store.Restart, Into: name, Request: req, StepClock: req.GetStepClock(), Progress: p,
+	})
+	return &branch{restart: &restart{
+		Runner: r, cluster: name, up: up, begun: time.Now(), search: search{up: up, cluster: of, named: epoch},
+		req: &api.RestartRequest{Cluster: name, On: req.GetOn(), Nodes: req.GetNodes(), StepClock: req.GetStepClock()},
+	}}, nil
+}
+
+// screen refuses the name of a cluster that has guests or checkpoints.
+func (b *branch) screen(ctx context.Context) error {
+	c, err := b.Store.Cluster(ctx, b.cluster)
+	b.fresh = errors.Is(err, store.ErrNotFound)
+	switch {
+	case err != nil && !b.fresh:
+		return err
+	case !b.fresh && c.State != api.ClusterState_CLUSTER_STATE_STOPPED:
+		return b.taken("is " + status.Word(c.State))
+	}
+	epochs, err := b.Archive.Epochs(ctx, b.cluster)
+	if len(epochs) > 0 {
+		return b.taken("has checkpoints")
+	}
+	return err
+}
+
+func (b *branch) taken(why string) error {
+	return fault.New(fault.Exists, "cluster %s %s; choose another name for the branch", b.cluster, why)
+}
+
+func (b *branch) plan(ctx context.Context) error {
+	if b.up.Phase() != incarnate.Planning {
+		return b.restart.plan(ctx)
+	}
+	if err := b.screen(ctx); err != nil {
+		return err
+	}
+	if err := b.restart.plan(ctx); err != nil {
+		return err
+	}
+	if len(b.up.Seen.Guests(b.cluster)) > 0 { // the store may have been lost
+		return b.taken("has guests")
+	}
+	if b.fresh {
+		return nil
+	}
+	// A stopped branch of the same guests has nothing to lose. A coordinator that died may have left it.
+	c, err := b.Store.Cluster(ctx, b.cluster)
+	if err != nil {
+		return err
+	}
+	next, err := spec.WithPoliciesOf(c.Spec, b.source.Spec)
+	if err == nil && !bytes.Equal(c.Spec, next) {
+		return b.taken("has another specification")
+	}
+	return err
+}
+
+func (b *branch) run(ctx context.Context) (*api.Event, error) {
+	result, err := b.restart.run(ctx)
+	if err == nil || !b.fresh {
+		return result, err
+	}
+	lasts := b.Term.Context()
+	c, lookErr := b.Store.Cluster(lasts, b.cluster)
+	if lookErr == nil && c.State == api.ClusterState_CLUSTER_STATE_STOPPED {
+		err = errors.Join(err, b.Store.DeleteCluster(lasts, b.Term.Fence(), b.cluster))
+	}
+	return nil, err
+}
+
+func (b *branch) recover(ctx context.Context) error { return b.carryOn(ctx, b.up, b) }
+
+// reviveBranch continues a branch that another coordinator began.
+func (r *Runner) reviveBranch(rec store.Operation) (operation, error) {
+	req := &api.BranchRequest{}
+	in, err := incarnate.IntentOf(rec, req)
+	if err != nil {
+		return nil, err
+	}
+	b, err := r.branching(req, quiet)
+	if err != nil {
+		return nil, err
+	}
+	b.up.Resume(rec, in)
+	return b, nil
+}

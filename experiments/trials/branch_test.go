@@ -1,0 +1,83 @@
+package trials
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"fermata/experiments/guests"
+	"fermata/experiments/labrun"
+)
+
+// exchanging waits until every guest has received further datagrams and has gone round its disk. It fails if a
+// datagram is missing or has arrived twice, or if a page or record is not what the guest remembers.
+func (r *rig) exchanging(budget time.Duration) {
+	r.Helper()
+	type state struct {
+		canary guests.CanaryStatus
+		dirty  guests.Dirty
+	}
+	first := map[string]state{}
+	err := r.consoles().Await(r.Context(), budget, "datagrams and records", func(all map[string][]byte) (bool, error) {
+		done := true
+		for name, console := range all {
+			now := state{dirty: lastDirty(console)}
+			labrun.Each(console, func(l guests.Line) {
+				if status, ok := l.Body.(guests.CanaryStatus); ok {
+					now.canary = status
+				}
+			})
+			if c, d := now.canary, now.dirty; c.Missing+c.Doubled+c.Reordered+c.Corrupt+d.Bad+d.BadRecords > 0 {
+				return false, fmt.Errorf("guest %s of %s reports %+v", name, r.cluster, now)
+			}
+			from, known := first[name]
+			if !known && now.canary.Received > 0 && now.dirty.Records > 0 {
+				first[name] = now
+			}
+			done = done && known && now.canary.Received > from.canary.Received &&
+				now.dirty.Records > from.dirty.Records+baseRecords
+		}
+		return done, nil
+	})
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+// TestBranch_IsApartFromItsOriginal runs a cluster and its branch on the same nodes, with the same addresses. A frame
+// that reached the other cluster would count as doubled there, and a shared disk would have wrong records.
+func TestBranch_IsApartFromItsOriginal(t *testing.T) {
+	r := newRig(t, 2)
+	r.app = recordingDisk()
+	r.app.Count, r.app.Work = 2, guests.RunDirty|guests.RunCanary
+	r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 200, Length: time.Hour, Every: 200 * time.Millisecond}
+	r.addDisks(baseRecords)
+	r.start()
+	r.must(nil, "cluster", "create", "-f", r.spec(nil))
+	r.must(nil, "cluster", "start", r.cluster)
+	r.exchanging(bootBudget)
+	from := r.checkpoint("--mode", "live").ID
+
+	branch := *r
+	branch.cluster = "twig"
+	r.must(nil, "branch", from, "--as", branch.cluster, "--on", "g1=n1,g2=n2")
+	branch.exchanging(stepBudget)
+	r.exchanging(stepBudget)
+
+	branch.checkpoint("--mode", "live", "--audit")
+	r.must(nil, "checkpoints", "delete", from)
+	r.must(nil, "rollback", branch.cluster)
+	branch.exchanging(stepBudget)
+
+	r.must(nil, "cluster", "stop", branch.cluster)
+	r.must(nil, "cluster", "delete", branch.cluster)
+	r.exchanging(stepBudget)
+	r.check(filepath.WalkDir(filepath.Join(r.Dir, "nodes"), func(path string, _ os.DirEntry, _ error) error {
+		if found, _ := filepath.Match("*twig*", filepath.Base(path)); found {
+			t.Errorf("the branch has left %s", path)
+		}
+		return nil // files of running guests may vanish
+	}))
+}
