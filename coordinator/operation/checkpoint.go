@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fermata/coordinator/deploy"
@@ -42,6 +44,8 @@ type checkpoint struct {
 	off      int    // guests that are known to have powered off
 	full     bool   // it reads everything, as far as the coordinator knows
 	estimate store.Estimate
+
+	spared atomic.Bool // a node has read only what a guest has written since its restore
 
 	stored store.Operation // record left by another leader; only for recover
 }
@@ -146,7 +150,15 @@ func (c *checkpoint) checkTime() error {
 // taken adds this checkpoint to what is known about those of its cluster.
 func (c *checkpoint) taken(k store.Checkpoints) store.Checkpoints {
 	cost := c.Clock.Since(c.asked)
-	return k.Taken(c.asked, cost).Measured(c.full, cost)
+	return k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost)
+}
+
+// checkImage checks the image of a node, and notes whether it says anything about the cost of a full checkpoint.
+func (c *checkpoint) checkImage(image *api.NodeImage) error {
+	if slices.ContainsFunc(image.GetReports(), (*api.GuestReport).GetBuiltOnRestore) {
+		c.spared.Store(true)
+	}
+	return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode()))
 }
 
 // earlier returns the checkpoint that the same request has already produced, if its answer
@@ -241,7 +253,7 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 		Round: id, Fence: c.Term.Fence().API(), Members: c.members, MemoryBytes: c.memory,
 		Options:    c.options,
 		Lost:       c.Nodes.Lost,
-		CheckImage: func(image *api.NodeImage) error { return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode())) },
+		CheckImage: c.checkImage,
 		Store:      c.records.Of(op, c.taken),
 		Outcome:    outcome,
 		Progress:   c.progress,

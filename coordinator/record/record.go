@@ -274,6 +274,9 @@ func Contents(m *manifest.Manifest, kinds ...manifest.Kind) []manifest.Object {
 // Image returns what a node needs to restore a guest.
 func Image(g manifest.Guest) *api.GuestImage {
 	image := &api.GuestImage{Guest: g.Name, Machine: g.Machine, PoweredOff: g.PoweredOff}
+	if report, err := decodeReport(g); err == nil { // a restart does not need it
+		image.CapturedLive = report.GetMode() == round.ModeLive.String()
+	}
 	for _, o := range g.Objects {
 		image.Objects = append(image.Objects, &api.ImageObject{
 			Kind: string(o.Kind), Name: o.Name, Id: slices.Clone(o.ID[:]), SizeBytes: o.SizeBytes, Count: o.Count,

@@ -12,7 +12,7 @@ import (
 const presumedRate = 256 << 20
 
 // ReadsAll reports whether the next checkpoint of a cluster is the first of its incarnation, which
-// reads everything.
+// may have to read everything.
 func ReadsAll(c store.Cluster) bool {
 	return c.Checkpoints.Last.IsZero() || c.Checkpoints.Last.Before(c.Lineage.Begun)
 }

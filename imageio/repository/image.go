@@ -77,7 +77,14 @@ func (img *Image) Complete() bool {
 	return true
 }
 
-// set replaces leaf i, for which put.reserve has made room.
+// reserve makes room for leaf i and its neighbours, in an image of size bytes. Afterwards, their workers can set them.
+func (img *Image) reserve(i int, size int64) {
+	if b := i / object.Fanout; img.branches[b] == nil {
+		img.branches[b] = make([]leaf, min(object.Fanout, object.LeafCount(size)-b*object.Fanout))
+	}
+}
+
+// set replaces leaf i, for which reserve has made room.
 func (img *Image) set(i int, l leaf) { img.branches[i/object.Fanout][i%object.Fanout] = l }
 
 // openLeaf names the runs of a leaf whose packs are not finalised yet.

@@ -32,7 +32,7 @@ func (p *put) plan() (*leafQueue, error) {
 			stats.NonZeroBytes += int64(p.image.leaf(i).nonZero)
 			read = p.opt.Audit && (p.data.Overlaps(part) || !p.image.leaf(i).id.IsZero())
 		} else if p.data.Overlaps(part) {
-			p.reserve(i)
+			p.image.reserve(i, p.size)
 			p.planPatch(i)
 			read = true
 		}
@@ -81,16 +81,9 @@ func (p *put) inherit(i int) error {
 		}
 		p.inherited[ordinal] = struct{}{}
 	}
-	p.reserve(i)
+	p.image.reserve(i, p.size)
 	p.image.set(i, l)
 	return nil
-}
-
-// reserve makes room for leaf i and its neighbours. Afterwards, their workers can set them.
-func (p *put) reserve(i int) {
-	if b := i / object.Fanout; p.image.branches[b] == nil {
-		p.image.branches[b] = make([]leaf, min(object.Fanout, object.LeafCount(p.size)-b*object.Fanout))
-	}
 }
 
 // urgentLeaf returns the leaf that somebody is waiting for, or -1.

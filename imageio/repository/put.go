@@ -19,7 +19,7 @@ type PutOptions struct {
 	// leaves from it that a Tracked source reports as unchanged, without reading or hashing
 	// them. For a source that is not Tracked, only the fingerprints of Base are of use.
 	//
-	// The Writer of Base must have finished, on the same Repository. Its round need not have
+	// Base comes from BaseOf, or from a Writer that has finished, on the same Repository. Its round need not have
 	// been committed. If the index has forgotten a pack that Base needs, PutImage fails with
 	// ErrBaseGone; so call Refresh first, as for NewWriter. If such a pack disappears later,
 	// Finish fails with ErrPackMissing, and the next round must do without this Base.

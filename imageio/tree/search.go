@@ -32,6 +32,31 @@ type Search struct {
 //
 // On error: ErrUnknown, damage, or the error of the file system.
 func (s *Search) Run(ctx context.Context, ref object.Ref) error {
+	return s.windows(ctx, ref, func(_ int, _, pages []object.ID) error {
+		err := s.lookUp(pages, s.Pages)
+		if err == nil && s.Found != nil {
+			s.Found(pages)
+		}
+		return err
+	})
+}
+
+// Leaves searches only for the tree of an image. It calls visit, in order, with each leaf that is not all zeros.
+//
+// On error: as for Run.
+func (s *Search) Leaves(ctx context.Context, ref object.Ref, visit func(i int, leaf object.ID, pages []object.ID)) error {
+	return s.windows(ctx, ref, func(first int, leaves, pages []object.ID) error {
+		for i, id := range leaves {
+			if !id.IsZero() {
+				visit(first+i, id, pages[i*object.Fanout:min((i+1)*object.Fanout, len(pages))])
+			}
+		}
+		return nil
+	})
+}
+
+// windows calls visit with each window of leaves that is not all zeros, and with their pages.
+func (s *Search) windows(ctx context.Context, ref object.Ref, visit func(first int, leaves, pages []object.ID) error) error {
 	s.Nodes, s.Pages = PackSet{}, PackSet{}
 	rd, err := s.readerOf(ctx, []object.ID{ref.ID})
 	if err != nil {
@@ -60,11 +85,8 @@ func (s *Search) Run(ctx context.Context, ref object.Ref) error {
 		if err != nil {
 			return err
 		}
-		if err := s.lookUp(pages, s.Pages); err != nil {
+		if err := visit(first, leaves[first:end], pages); err != nil {
 			return err
-		}
-		if s.Found != nil {
-			s.Found(pages)
 		}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/member"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -33,6 +34,8 @@ type builder struct {
 	packs   []string           // of reader
 	loading api.DiskLoading
 	updates *reporter
+
+	tracked *member.Restored // nil unless the writes to restored memory are tracked
 }
 
 // make creates the guest, paused and with closed ingress, and adds it to the complete guests.

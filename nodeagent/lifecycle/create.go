@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/member"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm/undo"
@@ -77,6 +78,9 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}
 	var steps undo.Stack
 	defer func() {
+		for _, r := range trackedBy(builders) { // before their guests are destroyed
+			err = errors.Join(err, r.Close())
+		}
 		if err != nil {
 			err = errors.Join(err, steps.Run(ctx, undoBudget))
 			k.Wire.TryFence()
@@ -115,14 +119,25 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return fmt.Errorf("apply the lease: %w", err)
 	}
 	if c.Rounds() == nil {
-		if err := k.Rounds.Start(c, nil); err != nil {
+		if err := k.Rounds.StartRestored(c, trackedBy(builders)); err != nil {
 			return err
 		}
+		builders = nil // the rounds own their tracking now
 	}
 	if len(c.Guests()) == 0 { // all are finished, so a coordinator cannot see whether its release has arrived
 		return k.release(ctx, c)
 	}
 	return nil
+}
+
+// trackedBy returns the tracking that builders have begun.
+func trackedBy(builders []*builder) (all []*member.Restored) {
+	for _, b := range builders {
+		if b.tracked != nil {
+			all = append(all, b.tracked)
+		}
+	}
+	return all
 }
 
 // missingGuests returns the indices of the guests in req that do not exist yet, and reports the

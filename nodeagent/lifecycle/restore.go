@@ -46,6 +46,9 @@ func (b *builder) restore(ctx context.Context) error {
 			return fmt.Errorf("restore memory %s: %w", mem.Name, err)
 		}
 	}
+	if err := b.track(ctx); err != nil {
+		b.keeper.Host.Log.Info("the next checkpoint reads all memory of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
+	}
 	devices := storage.Find(b.image, storage.KindDevices, storage.KindDevices)
 	if devices == nil {
 		return fault.New(fault.Corrupt, "image of guest %s has no device state", g.Spec.Name)
@@ -60,6 +63,22 @@ func (b *builder) restore(ctx context.Context) error {
 	}
 	b.noteLacked(loaded)
 	return b.injectRecorded(ctx)
+}
+
+// track begins to track the writes to memory that has just been restored, if the guest's checkpoints are live. An
+// adopted guest is left alone until its owner asks for one.
+func (b *builder) track(ctx context.Context) (err error) {
+	if !b.image.GetCapturedLive() || b.guest.Spec.GetAdopt() != "" {
+		return nil
+	}
+	blocks := map[string]repository.Ref{}
+	for _, mem := range b.guest.Machine.Memory() {
+		if blocks[mem.Name], err = storage.RefOf(storage.Find(b.image, storage.KindMemory, mem.Name)); err != nil {
+			return err
+		}
+	}
+	b.tracked, err = b.keeper.Rounds.TrackRestored(ctx, b.guest, blocks)
+	return err
 }
 
 // injectRecorded queues the frames in the image at the guest's closed gates, ahead of all others.

@@ -43,7 +43,14 @@ type Node struct {
 
 // Start makes the node take part in the cluster's rounds. record is the newest journal record of
 // the cluster's member, or nil for a new incarnation of the cluster.
-func (n *Node) Start(c *guest.Cluster, record []byte) error {
+func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil) }
+
+// StartRestored is Start for a new incarnation. Unless it fails, it takes over the tracking of restored guests.
+func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored) error {
+	return n.start(c, nil, restored)
+}
+
+func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored) error {
 	if record == nil {
 		if err := n.Host.Journal.DeleteRound(c.Name); err != nil { // the record of an earlier incarnation
 			return err
@@ -65,6 +72,7 @@ func (n *Node) Start(c *guest.Cluster, record []byte) error {
 		member: m, waiting: map[callKey][]chan answer{}, class: map[round.Epoch]fault.Class{},
 	}
 	r.worker = newWorker(r)
+	r.worker.takeOver(ctx, restored)
 	c.SetRounds(r)
 	go func() {
 		defer close(r.stopped)

@@ -42,6 +42,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch)}); err != nil {
 		return next, fmt.Errorf("look for new packs: %w", err)
 	}
+	if err := w.buildOnOrigins(ctx); err != nil {
+		return next, err
+	}
 	w.dropIncompleteBaselines()
 	if use := repo.IndexUse(); use.Declined > 0 {
 		r.node.Host.Log.Warn("the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -58,6 +57,7 @@ type baseline struct {
 	images map[objectKey]*repository.Image
 	failed bool // images were dropped because a round could not store its own
 
+	restored   bool // images are those from which the guest was restored
 	incomplete bool // images were dropped because the repository has lost a part of them
 }
 
@@ -68,17 +68,6 @@ func (v *volume) keep() {
 		v.base.images[o.objectKey] = o.image
 	}
 	v.instant.Keep()
-}
-
-// tracking holds the Tracker of a guest's memory. It exists from the guest's first live checkpoint
-// on.
-//
-// Concurrency: owned by the worker of the guest's cluster.
-type tracking struct {
-	tracker  *capture.Tracker
-	holeMark string // see vmm.HolePuncher; from before the tracker existed
-	watched  int    // number by which the watchdog knows the tracker
-	base     baseline
 }
 
 // volumeKey identifies a volume, except for tracked memory. object is the volume's first one.
@@ -171,82 +160,6 @@ func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
 	return v
 }
 
-// track returns the tracking of a guest's writes, and starts it if necessary.
-func (w *worker) track(ctx context.Context, g *guest.Guest, pauseBudget time.Duration) (*tracking, error) {
-	name := g.Spec.Name
-	if t := w.tracked[name]; t != nil {
-		err := t.tracker.Check()
-		if err == nil {
-			err = g.Owner().StillTrackable(ctx)
-		}
-		if err == nil {
-			err = t.unpunched(ctx, g)
-		}
-		if err == nil {
-			return t, nil
-		}
-		w.rounds.node.Host.Log.Warn("restarting the tracking of writes", "cluster", g.Cluster, "guest", name, "error", err)
-		delete(w.tracked, name)
-		if err := w.endTracking(t); err != nil {
-			return nil, fmt.Errorf("end tracking: %w", err)
-		}
-	}
-	if err := g.Machine.Trackable(ctx); err != nil {
-		return nil, err
-	}
-	mark, err := holeMark(ctx, g)
-	if err != nil {
-		return nil, err
-	}
-	var blocks []capture.Block
-	for _, mem := range g.Machine.Memory() {
-		f, err := os.Open(mem.Path)
-		if err != nil {
-			return nil, errors.Join(err, closeBlocks(blocks))
-		}
-		blocks = append(blocks, capture.Block{Name: mem.Name, File: f, Offset: mem.Offset, Size: int64(mem.Size), Addr: mem.Addr})
-	}
-	tracker, err := w.rounds.node.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend}, blocks)
-	if err != nil {
-		return nil, err
-	}
-	t := &tracking{tracker: tracker, holeMark: mark}
-	fd, ranges := tracker.Held()
-	if t.watched, err = w.rounds.node.Watchdog.Watch(fd, ranges, pauseBudget+watchdogSlack); err != nil {
-		return nil, errors.Join(err, tracker.Close())
-	}
-	w.tracked[name] = t
-	return t, nil
-}
-
-// endTracking ends the tracking of a guest's writes and removes the protection of its memory.
-func (w *worker) endTracking(t *tracking) error {
-	// The watchdog must forget the descriptor first, because its number may be reused once it is
-	// closed.
-	err := w.rounds.node.Watchdog.Unwatch(t.watched)
-	return errors.Join(err, t.tracker.Close())
-}
-
-func closeBlocks(blocks []capture.Block) error {
-	var errs []error
-	for _, b := range blocks {
-		errs = append(errs, b.File.Close())
-	}
-	return errors.Join(errs...)
-}
-
-// untrack ends the tracking of all guests.
-func (w *worker) untrack() error {
-	var errs []error
-	for name, t := range w.tracked {
-		if err := w.endTracking(t); err != nil {
-			errs = append(errs, fmt.Errorf("end tracking of guest %s: %w", name, err))
-		}
-	}
-	clear(w.tracked)
-	return errors.Join(errs...)
-}
-
 // arm prepares the volumes of one mode for the cut, while the guests run.
 func (s *session) arm(ctx context.Context, mode round.Mode) error {
 	return s.each(ctx, "protect", func(ctx context.Context, g *guestCut) error {
@@ -268,7 +181,7 @@ func (s *session) arm(ctx context.Context, mode round.Mode) error {
 				return guest.MachineFault(err)
 			}
 			if v.step == stepProtect {
-				g.report.ArmUs = micros(begun)
+				g.report.ArmUs, g.report.BuiltOnRestore = micros(begun), v.base.restored && !full
 			}
 		}
 		if slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks && v.mode == round.ModeStop }) {

@@ -29,6 +29,7 @@ type worker struct {
 	phase   phase                   // phase of session; nil if the round cannot advance
 	tracked map[string]*tracking    // by guest
 	bases   map[volumeKey]*baseline // baselines of all volumes except tracked memory
+	origins *originSearch           // nil unless guests were restored and no round has been prepared since
 	pending []*volume               // volumes that are durable, but whose round is not committed or aborted yet
 
 	// The same goroutine owns these:

@@ -4641,7 +4641,8 @@ type GuestReport struct {
 	// because it equals blocks of disks or base images.
 	MemoryOnDiskBytes uint64        `protobuf:"varint,38,opt,name=memory_on_disk_bytes,json=memoryOnDiskBytes,proto3" json:"memory_on_disk_bytes,omitempty"`
 	Disks             []*DiskReport `protobuf:"bytes,39,rep,name=disks,proto3" json:"disks,omitempty"`
-	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"` // a failure of its hooks that did not abort the checkpoint
+	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"`             // a failure of its hooks that did not abort the checkpoint
+	BuiltOnRestore    bool          `protobuf:"varint,41,opt,name=built_on_restore,json=builtOnRestore,proto3" json:"built_on_restore,omitempty"` // only the memory that was written since the guest's restore was read
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -4954,6 +4955,13 @@ func (x *GuestReport) GetHookProblem() string {
 		return x.HookProblem
 	}
 	return ""
+}
+
+func (x *GuestReport) GetBuiltOnRestore() bool {
+	if x != nil {
+		return x.BuiltOnRestore
+	}
+	return false
 }
 
 // DiskReport describes a disk in a checkpoint.
@@ -8318,7 +8326,10 @@ type GuestImage struct {
 	Checkpoint string        `protobuf:"bytes,7,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // ID of the checkpoint, for messages; only from the coordinator
 	// powered_off says that the guest had powered itself off. The image has only its disks, and a restart
 	// leaves it off. It has no machine, so a coordinator that does not know this field refuses it.
-	PoweredOff    bool `protobuf:"varint,8,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	PoweredOff bool `protobuf:"varint,8,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
+	// captured_live says that the memory was captured live. The node that restores it then tracks writes
+	// at once, so that the next checkpoint is incremental. Only from the coordinator.
+	CapturedLive  bool `protobuf:"varint,9,opt,name=captured_live,json=capturedLive,proto3" json:"captured_live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8405,6 +8416,13 @@ func (x *GuestImage) GetCheckpoint() string {
 func (x *GuestImage) GetPoweredOff() bool {
 	if x != nil {
 		return x.PoweredOff
+	}
+	return false
+}
+
+func (x *GuestImage) GetCapturedLive() bool {
+	if x != nil {
+		return x.CapturedLive
 	}
 	return false
 }
@@ -9002,7 +9020,7 @@ const file_fermata_proto_rawDesc = "" +
 	"unrecorded\x12\x1f\n" +
 	"\vestimate_us\x18\x19 \x01(\x04R\n" +
 	"estimateUs\x12\x1a\n" +
-	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xc4\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xee\n" +
 	"\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -9052,7 +9070,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11disks_full_reason\x18% \x01(\tR\x0fdisksFullReason\x12/\n" +
 	"\x14memory_on_disk_bytes\x18& \x01(\x04R\x11memoryOnDiskBytes\x12,\n" +
 	"\x05disks\x18' \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\x12!\n" +
-	"\fhook_problem\x18( \x01(\tR\vhookProblem\"\xa5\x01\n" +
+	"\fhook_problem\x18( \x01(\tR\vhookProblem\x12(\n" +
+	"\x10built_on_restore\x18) \x01(\bR\x0ebuiltOnRestore\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -9351,7 +9370,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fstored_bytes\x18\x04 \x01(\x04R\vstoredBytes\x12(\n" +
 	"\x10new_unique_bytes\x18\x05 \x01(\x04R\x0enewUniqueBytes\x121\n" +
 	"\areports\x18\x06 \x03(\v2\x17.fermata.v1.GuestReportR\areports\x12!\n" +
-	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xd0\x02\n" +
+	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xf5\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
@@ -9364,7 +9383,8 @@ const file_fermata_proto_rawDesc = "" +
 	"checkpoint\x18\a \x01(\tR\n" +
 	"checkpoint\x12\x1f\n" +
 	"\vpowered_off\x18\b \x01(\bR\n" +
-	"poweredOff\"\x93\x01\n" +
+	"poweredOff\x12#\n" +
+	"\rcaptured_live\x18\t \x01(\bR\fcapturedLive\"\x93\x01\n" +
 	"\bBaseFile\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1d\n" +
