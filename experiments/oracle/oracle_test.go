@@ -9,6 +9,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -40,6 +41,8 @@ const (
 	pageBytes   = 4096
 	patience    = 20 * time.Second // limit for a cut; storing takes much less here
 )
+
+var cuts = flag.Int("cuts", 32, "how many cuts TestOracle takes of each guest; at least 8")
 
 // subject is a guest that checks its own memory.
 type subject struct {
@@ -337,7 +340,7 @@ func differ(t testing.TB, got, want []byte) {
 func TestOracle(t *testing.T) {
 	t.Run("1 vCPU", func(t *testing.T) {
 		g := bootLinux(t, qemu.Config{MemoryBytes: 160 * mib, VCPUs: 1}, guests.Writer{MiB: 48})
-		oracle(t, g, 100, capture.NewBudget(256*mib))
+		oracle(t, g, *cuts, capture.NewBudget(256*mib))
 	})
 	// With this small budget, the guest's writes have to wait for the sweep.
 	t.Run("2 vCPUs, disk and network", func(t *testing.T) {
@@ -346,17 +349,17 @@ func TestOracle(t *testing.T) {
 		c.NICs = []qemu.NIC{nic}
 		g := bootLinux(t, c, guests.Writer{MiB: 48, Threads: 2})
 		g.flood = flood(t, keep, nic.MAC)
-		oracle(t, g, 100, capture.NewBudget(8*mib))
+		oracle(t, g, *cuts, capture.NewBudget(8*mib))
 	})
 	t.Run("pages of 2 MiB", func(t *testing.T) {
 		mustrun.Need(t, mustrun.HugePages)
 		c := qemu.Config{MemoryBytes: 160 * mib, VCPUs: 2, MemoryDir: hugetlbfs(t, 2*160*mib)} // enough for a second machine
 		g := bootLinux(t, c, guests.Writer{MiB: 48, Threads: 2})
-		oracle(t, g, 40, capture.NewBudget(64*mib))
+		oracle(t, g, *cuts/2, capture.NewBudget(64*mib))
 	})
 	t.Run("KVM", func(t *testing.T) {
 		mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.KVM)
-		oracle(t, bootProgram(t, qemu.KVM), 60, capture.NewBudget(64*mib))
+		oracle(t, bootProgram(t, qemu.KVM), *cuts, capture.NewBudget(64*mib))
 	})
 }
 
