@@ -47,7 +47,7 @@ ALONE := ./experiments/demo ./experiments/loss
 # with guests leave a processor idle. The slowest come first, so that none runs alone at the end.
 RACED = $(filter-out $(shell $(GO) list $(TWICE)),$(shell $(GO) list $(CONCURRENT)))
 PLAIN = $(filter-out $(RACED) $(shell $(GO) list $(ALONE)), \
-	$(shell $(GO) list ./experiments/trials ./experiments/... ./imageio/... ./...))
+	$(shell $(GO) list ./experiments/trials ./experiments/site ./experiments/... ./imageio/... ./...))
 
 # By default, the race detector sleeps for a second when a process exits, and maps new shadow memory
 # for each large allocation.
