@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -71,8 +72,11 @@ func (s *site) replacePackage(ctx context.Context) error {
 	return nil
 }
 
-// shutDown checks that systemd ends guests and data plane with their unit. Otherwise it would wait for them
-// at the very end, and say so on the console.
+// waiting matches what systemd says when it has waited for a process.
+var waiting = regexp.MustCompile(`Waiting for process|fermata.* timed out`)
+
+// shutDown checks that systemd ends guests and data plane at once with their unit. Otherwise it would wait for them
+// there or at the very end, and say so on the console.
 func (s *site) shutDown(ctx context.Context) error {
 	if err := s.restart(ctx, "--on "+s.head.name); err != nil {
 		return err
@@ -81,7 +85,9 @@ func (s *site) shutDown(ctx context.Context) error {
 	for _, m := range s.machines[1:] {
 		m.powerOff()
 	}
-	if err := s.head.do(ctx, "dmesg --console-level debug; systemd-run --on-active=1 systemctl poweroff"); err != nil {
+	err := s.head.do(ctx, `dmesg --console-level debug; systemctl log-target kmsg; systemctl log-level warning
+systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl poweroff`)
+	if err != nil {
 		return err
 	}
 	select {
@@ -90,7 +96,7 @@ func (s *site) shutDown(ctx context.Context) error {
 		return ctx.Err()
 	}
 	console := s.head.console()
-	if !strings.Contains(console, "Power down") || strings.Contains(console, "Waiting for process") {
+	if !strings.Contains(console, "Power down") || waiting.MatchString(console) {
 		return fmt.Errorf("the shutdown was not clean:\n%s", console)
 	}
 	s.show("a shutdown does not wait for guests or the data plane")
