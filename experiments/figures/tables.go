@@ -63,6 +63,16 @@ var tables = map[string]table{
 			{"lazy, MiB", median("lazy.read_mib")},
 			{"eager, MiB", median("eager.read_mib")},
 		}},
+	"restart": {result: "restart", command: "restart", by: []string{"memory_mib"}, columns: []column{
+		{"MiB", label("memory_mib")},
+		{"plain copy", spread("copy_ms")},
+		{"-incoming", spread("incoming_ms")},
+		{"restart", spread("restart_ms")},
+		{"rollback", spread("rollback_ms")},
+		{"branch", spread("branch_ms")},
+		{"next checkpoint", spread("next_ms")},
+		{"with --full", spread("full_ms")},
+	}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
 		{"64 B: frames/ms", only("frame_bytes=64", medianIn(1000, "frames_per_s"))},

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/protocol/wait"
 )
 
 const (
@@ -68,6 +70,18 @@ func (p *Guest) resume(ctx context.Context) error {
 			return p.monitor.Cont(ctx)
 		}
 	}
+}
+
+// ContinueLoaded waits until a QEMU with -incoming has loaded an image of StopAndCopy, and lets its guest run.
+func (p *Guest) ContinueLoaded(ctx context.Context) error {
+	err := wait.Until(ctx, time.Millisecond, func() (bool, error) {
+		state, err := p.monitor.QueryStatus(ctx)
+		return state.Status != "inmigrate", err
+	})
+	if err != nil {
+		return err
+	}
+	return p.monitor.Cont(ctx)
 }
 
 // BackgroundSnapshot takes a checkpoint with the capability of that name. QEMU write-protects the
