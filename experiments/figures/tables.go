@@ -69,9 +69,12 @@ var tables = map[string]table{
 		{"-incoming", spread("incoming_ms")},
 		{"restart", spread("restart_ms")},
 		{"rollback", spread("rollback_ms")},
-		{"branch", spread("branch_ms")},
-		{"next checkpoint", spread("next_ms")},
-		{"with --full", spread("full_ms")},
+		{"branch", median("branch_ms")},
+	}},
+	"restartnext": {result: "restart", command: "restart", by: []string{"memory_mib"}, columns: []column{
+		{"MiB", label("memory_mib")},
+		{"incremental", spread("next_ms")},
+		{"with `--full`", spread("full_ms")},
 	}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
