@@ -49,16 +49,17 @@ type Taken func(store.Checkpoints) store.Checkpoints
 
 // Of returns the store for the round of an operation.
 func (r *Records) Of(operation string, t Taken) rounds.Store {
-	return &roundStore{store: r.Store, fence: r.Term.Fence(), id: operation, aside: r.noteAside, taken: t}
+	return &roundStore{store: r.Store, fence: r.Term.Fence(), id: operation, aside: r.noteAside, ending: r.Term.Ending, taken: t}
 }
 
 // roundStore stores the record of one round. Its fields are immutable.
 type roundStore struct {
-	store store.Store
-	fence store.Fence
-	id    string // of the operation
-	aside func() // called after the round was set aside
-	taken Taken
+	store  store.Store
+	fence  store.Fence
+	id     string // of the operation
+	aside  func() // called after the round was set aside
+	ending func(cluster string)
+	taken  Taken
 }
 
 // PutRound implements rounds.Store.
@@ -72,6 +73,7 @@ func (s *roundStore) PutRound(ctx context.Context, r round.Record) error {
 
 // EndRound implements rounds.Store.
 func (s *roundStore) EndRound(ctx context.Context, r round.Record) error {
+	s.ending(r.Round.Cluster)
 	if r.Outcome == round.Committed {
 		return s.store.EndOperation(ctx, s.fence, r.Round.Cluster, s.id, func(c *store.Cluster) error {
 			c.Checkpoints = s.taken(c.Checkpoints)

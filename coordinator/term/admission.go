@@ -3,6 +3,7 @@ package term
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fermata/protocol/fault"
@@ -25,6 +26,10 @@ type Work struct {
 // checkpoint ends within a few seconds, unless a node or the repository does not answer.
 const givingWay = 30 * time.Second
 
+// lastSteps bounds how long an operator's work waits for an operation that is ending. That usually has only its entry
+// in the history left to write.
+const lastSteps = 2 * time.Second
+
 // admission admits one operation per cluster at a time. It also keeps the deletion of a cluster's
 // checkpoints apart from the work that takes or reads them.
 //
@@ -45,8 +50,9 @@ type admission struct {
 // admitted is work in progress.
 type admitted struct {
 	Work
-	begun time.Time
-	ended chan struct{} // closed when the work ends
+	begun  time.Time
+	ended  chan struct{} // closed when the work ends
+	ending atomic.Bool   // see Ending
 }
 
 func newAdmission() *admission {
@@ -89,6 +95,16 @@ func (a *admission) Claim(ctx context.Context, cluster string, w Work) (end func
 		close(mine.ended)
 		released(cluster)
 	}), nil
+}
+
+// Ending says that the operation on a cluster is about to remove its record. From then on, an operator may see the
+// cluster as free, so the next command waits for the claim.
+func (a *admission) Ending(cluster string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if holder := a.running[cluster]; holder != nil {
+		holder.ending.Store(true)
+	}
 }
 
 // Claimed describes the operation that holds a cluster, or returns an empty string.
@@ -169,13 +185,17 @@ func (a *admission) admit(ctx context.Context, w Work, take func(mine *admitted)
 	}
 }
 
-// await waits until other has ended, if it serves the same request or gives way.
+// await waits until other has ended, if it serves the same request, gives way or is ending.
 func (w Work) await(ctx context.Context, other *admitted, busy func(other *admitted) error) error {
 	switch {
 	case w.ID != "" && w.ID == other.ID:
 	case w.GiveWay == nil && other.GiveWay != nil:
 		other.GiveWay(fault.New(fault.Busy, "%s gave way to an operator's command: %s", other.Text, w.Text))
 		patient, cancel := context.WithTimeoutCause(ctx, givingWay, errPatience)
+		defer cancel()
+		ctx = patient
+	case w.GiveWay == nil && other.ending.Load():
+		patient, cancel := context.WithTimeoutCause(ctx, lastSteps, errPatience)
 		defer cancel()
 		ctx = patient
 	default:
@@ -192,8 +212,8 @@ func (w Work) await(ctx context.Context, other *admitted, busy func(other *admit
 	}
 }
 
-// errPatience is the cause with which the wait for automatic work ends.
-var errPatience = fault.New(fault.Busy, "automatic work does not end")
+// errPatience is the cause with which the wait for other work ends.
+var errPatience = fault.New(fault.Busy, "other work does not end")
 
 func (a *admission) leaver(set map[*admitted]bool, mine *admitted) func() {
 	return sync.OnceFunc(func() {

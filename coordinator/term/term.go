@@ -125,6 +125,7 @@ func (t *Term) Begin(ctx context.Context, op store.Operation, change func(*store
 // End removes an operation and changes the cluster's record in the same transaction. It
 // keeps trying while the term lasts, even if the caller has gone.
 func (t *Term) End(cluster, id string, change func(*store.Cluster) error) error {
+	t.Ending(cluster)
 	err := t.Surely(t.ctx, func(ctx context.Context) error {
 		return t.store.EndOperation(ctx, t.fence, cluster, id, change)
 	})
