@@ -203,5 +203,8 @@ func (s *site) cutPower(ctx context.Context) error {
 	}
 	s.show("after a power cut, the cluster continues (%s): no datagram, page or disk record is lost",
 		strings.Join(places, ", "))
+	if s.short { // the guests run on for the shutdown
+		return nil
+	}
 	return s.head.do(ctx, "fermata cluster stop "+clusterName)
 }

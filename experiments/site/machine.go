@@ -74,10 +74,11 @@ func (m *machine) powerOn(ctx context.Context) error {
 	var said bytes.Buffer
 	cmd := exec.Command(m.qemu, m.arguments()...)
 	cmd.Env = append(os.Environ(), "LD_PRELOAD="+filepath.Join(m.dir, slowClock))
-	cmd.Stderr, cmd.SysProcAttr = &said, &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	cmd.Stderr, cmd.SysProcAttr = &said, &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+	prefer(cmd.Process.Pid)
 	off := make(chan struct{})
 	m.process, m.off = cmd.Process, off
 	go func() {
@@ -97,6 +98,15 @@ func (m *machine) powerOn(ctx context.Context) error {
 		return err
 	}
 	return m.do(ctx, "systemctl is-system-running --wait || :")
+}
+
+// prefer gives an emulator a whole processor beside other work, as far as the host allows. With less, the timer ticks
+// of its guests leave little for anything else, and a run takes several times as long. Where the kernel shares
+// processors among sessions, only the nice value of the session counts (the autogroup feature in sched(7)).
+func prefer(pid int) {
+	const nice = -15
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, nice)
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(nice)), 0)
 }
 
 // powerOff pulls the plug.

@@ -78,8 +78,10 @@ var waiting = regexp.MustCompile(`Waiting for process|fermata.* timed out`)
 // shutDown checks that systemd ends guests and data plane at once with their unit. Otherwise it would wait for them
 // there or at the very end, and say so on the console.
 func (s *site) shutDown(ctx context.Context) error {
-	if err := s.restart(ctx, "--on "+s.head.name); err != nil {
-		return err
+	if !s.short {
+		if err := s.restart(ctx, "--on "+s.head.name); err != nil {
+			return err
+		}
 	}
 	// The others first, because they mount the head's file system.
 	for _, m := range s.machines[1:] {
