@@ -1,6 +1,3 @@
-// Package trials tests the whole system from the operator's point of view, with the real binary,
-// a lab and Linux guests. Each trial causes one fault, or makes one mistake of an operator, and
-// then checks that nothing was lost.
 package trials
 
 import (

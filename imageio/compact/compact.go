@@ -1,8 +1,3 @@
-// Package compact rewrites packs that hold little live data: it copies the live objects to a
-// new pack and redirects readers to it. Manifests never change.
-//
-// A compaction may be killed at any step, and it may run beside everything else. Invariant
-// R3 depends on the order of its steps; see FORMAT.md, "Compacting".
 package compact
 
 import (

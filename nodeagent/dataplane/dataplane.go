@@ -1,5 +1,3 @@
-// Package dataplane runs a node's fabric in a process of its own, so that the guests keep their
-// network while the agent is killed, upgraded or restarted.
 package dataplane
 
 import (

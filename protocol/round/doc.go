@@ -58,4 +58,24 @@
 // The driver also calls StepFailed, at any time, if a link, a guest or the capture
 // fails. After a restart of the agent, it passes the last Journal to RecoverMember
 // before it serves requests.
+//
+// # Comparison with known protocols
+//
+//   - Chandy and Lamport start a snapshot at any process, let markers spread it, and let the processes run
+//     on. Their markers separate before from after on each channel. Ours only say that no older frame
+//     follows, and no guest waits for them. The coordinator starts the cut, so that all guests are cut at
+//     nearly the same time.
+//   - Mattern colours messages, so he does not need ordered channels. He counts messages to know when all
+//     white ones have arrived. Our frames are coloured in the same way, but our links keep the order anyway,
+//     so a marker replaces the counting. In his protocol, a white process that receives a red message turns
+//     red. A virtual machine cannot be saved in the microsecond in which a frame arrives. So we make the
+//     frame wait, for as long as the skew of the cut.
+//   - Two-phase commit blocks a participant that has voted yes until it hears the outcome. Here a member that
+//     has persisted holds nothing that a guest needs, so waiting costs nothing. The guests run again before
+//     anybody asks for the vote. The decision belongs to the repository, not to the coordinator. The
+//     repository records it exclusively, so any coordinator can find it out.
+//   - Presumed abort is not enough. A successor cannot conclude from a missing commit record that the round
+//     was aborted, because a slow write may still arrive. It may conclude that only from a stored phase
+//     before COMMIT. If the round is in doubt, the successor creates the record of the abort, which makes the
+//     commit impossible.
 package round

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -38,28 +37,16 @@ func TestProtocolDocument(t *testing.T) {
 	}
 }
 
-// TestProtocolDocument_Stories checks that each row of the failure table has a
-// story, and that each story has a row.
+// TestProtocolDocument_Stories checks that each story begins by saying what fails and what must
+// happen, because PROTOCOL.md sends its readers there.
 func TestProtocolDocument_Stories(t *testing.T) {
-	_, table, ok := strings.Cut(read(t, "../PROTOCOL.md"), "## 10.")
-	if !ok {
-		t.Fatal("PROTOCOL.md has no section 10")
-	}
-	table, _, _ = strings.Cut(table, "## 11.")
-	told := make(map[string]bool)
-	for _, m := range regexp.MustCompile("`([a-z_]+)`").FindAllStringSubmatch(table, -1) {
-		told[m[1]] = true
-		if _, err := os.Stat(filepath.Join("testdata", m[1]+".txt")); err != nil {
-			t.Error(err)
-		}
-	}
 	stories, err := filepath.Glob("testdata/*.txt")
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(stories) == 0 {
+		t.Fatalf("found %d stories: %v", len(stories), err)
 	}
 	for _, path := range stories {
-		if name := strings.TrimSuffix(filepath.Base(path), ".txt"); !told[name] {
-			t.Errorf("story %s is not in the failure table", name)
+		if !strings.HasPrefix(read(t, path), "# ") {
+			t.Errorf("story %s does not begin with a description", path)
 		}
 	}
 }

@@ -1,0 +1,26 @@
+// Package trials tests the whole system from the operator's point of view, with the real binary,
+// a lab and Linux guests. Each trial causes one fault, or makes one mistake of an operator, and
+// then checks that nothing was lost.
+//
+// The flag -run of go test selects these questions. The other flags below turn a sample into the whole
+// campaign.
+//
+//   - Live, Coordinator_Dies: Is each checkpoint complete or absent if an agent, the storage or the
+//     coordinator fails at any step?
+//   - Pause: Is the reported pause the silence that others see on the network?
+//   - Cut: Is each datagram sent before the cut found exactly once at its receiver, and none sent after it,
+//     even with a late node?
+//   - Outside: Does a receiver outside get each datagram once with hold-until-durable, and some twice with
+//     allow?
+//   - Unrecorded: Do guests on bridges get a barrier, and no frame twice?
+//   - Branch: Does a frame or a write of a branch ever reach its original?
+//   - Clock: Do clocks continue after a rollback, unless --step-clock is given?
+//   - Adoption: Can guests of a script or of libvirt be adopted, released and restored without noticing?
+//   - DiskOracle -disk-cuts 200: Do memory and disks equal a copy made during the pause, on ext4, xfs and
+//     bare disks?
+//   - DiskFaults -disk-faults ., LazyDisks -lazy-faults .: Does a fault at any step cause an I/O error or a
+//     wrong byte, or leave anything behind?
+//   - Fence_ -partitions 20: Can an old guest's frame or write follow one of its successor?
+//   - Recovery_: Does a cluster come back when a guest is killed, panics or hangs, and does a crash loop end?
+//   - Hooks_: Can hooks leave a guest frozen?
+package trials
