@@ -4,6 +4,7 @@ package api
 const (
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
+	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
@@ -15,7 +16,7 @@ const (
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
 	return []string{
-		FeatureDiskKinds, FeatureFencing, FeatureHooks, FeatureMembersDigest,
+		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
 	}
 }

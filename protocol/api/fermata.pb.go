@@ -4209,6 +4209,7 @@ type NICStatus struct {
 	FramesInjected uint64                 `protobuf:"varint,10,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`                                   // recorded frames that the last restart delivered again
 	Drops          map[string]uint64      `protobuf:"bytes,11,rep,name=drops,proto3" json:"drops,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // frames_dropped by reason
 	FramesSpoofed  uint64                 `protobuf:"varint,12,opt,name=frames_spoofed,json=framesSpoofed,proto3" json:"frames_spoofed,omitempty"`                                      // sent by the guest with the address of another card: delivered, but the address is not learnt
+	Address        string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                        // that the gateway of its network gives it; empty: the network has none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -4325,6 +4326,13 @@ func (x *NICStatus) GetFramesSpoofed() uint64 {
 		return x.FramesSpoofed
 	}
 	return 0
+}
+
+func (x *NICStatus) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
 }
 
 // Checkpoint is the report of one committed checkpoint.
@@ -5937,6 +5945,221 @@ func (x *Uplink) GetMtu() uint32 {
 	return 0
 }
 
+// Gateway serves a network on each node that has guests on it.
+type Gateway struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Network       string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Subnet        string                 `protobuf:"bytes,2,opt,name=subnet,proto3" json:"subnet,omitempty"`                            // such as 10.77.0.0/16
+	Mtu           uint32                 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`                                 // 0: 1500
+	Outside       Outside                `protobuf:"varint,4,opt,name=outside,proto3,enum=fermata.v1.Outside" json:"outside,omitempty"` // for NAT and forwarded ports
+	Nat           bool                   `protobuf:"varint,5,opt,name=nat,proto3" json:"nat,omitempty"`
+	Hosts         []*GatewayHost         `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`       // all cards on the network, on every node
+	Forwards      []*GatewayForward      `protobuf:"bytes,7,rep,name=forwards,proto3" json:"forwards,omitempty"` // to the guests of this node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gateway) Reset() {
+	*x = Gateway{}
+	mi := &file_fermata_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gateway) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gateway) ProtoMessage() {}
+
+func (x *Gateway) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
+func (*Gateway) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *Gateway) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *Gateway) GetSubnet() string {
+	if x != nil {
+		return x.Subnet
+	}
+	return ""
+}
+
+func (x *Gateway) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
+func (x *Gateway) GetOutside() Outside {
+	if x != nil {
+		return x.Outside
+	}
+	return Outside_OUTSIDE_UNSPECIFIED
+}
+
+func (x *Gateway) GetNat() bool {
+	if x != nil {
+		return x.Nat
+	}
+	return false
+}
+
+func (x *Gateway) GetHosts() []*GatewayHost {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *Gateway) GetForwards() []*GatewayForward {
+	if x != nil {
+		return x.Forwards
+	}
+	return nil
+}
+
+// GatewayHost is a card on a network with a gateway.
+type GatewayHost struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
+	Mac           string                 `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayHost) Reset() {
+	*x = GatewayHost{}
+	mi := &file_fermata_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayHost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayHost) ProtoMessage() {}
+
+func (x *GatewayHost) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
+func (*GatewayHost) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *GatewayHost) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *GatewayHost) GetMac() string {
+	if x != nil {
+		return x.Mac
+	}
+	return ""
+}
+
+func (x *GatewayHost) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// GatewayForward leads from a TCP port of a guest's node to a port of the guest.
+type GatewayForward struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`     // of the guest
+	Listen        uint32                 `protobuf:"varint,3,opt,name=listen,proto3" json:"listen,omitempty"` // of the node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GatewayForward) Reset() {
+	*x = GatewayForward{}
+	mi := &file_fermata_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayForward) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayForward) ProtoMessage() {}
+
+func (x *GatewayForward) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
+func (*GatewayForward) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *GatewayForward) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *GatewayForward) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *GatewayForward) GetListen() uint32 {
+	if x != nil {
+		return x.Listen
+	}
+	return 0
+}
+
 type UplinkStatus struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Cluster        string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -5953,7 +6176,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5965,7 +6188,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5978,7 +6201,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -6049,7 +6272,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6061,7 +6284,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6074,7 +6297,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -6106,7 +6329,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6118,7 +6341,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6131,7 +6354,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -6168,7 +6391,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6180,7 +6403,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6193,7 +6416,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -6231,7 +6454,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6243,7 +6466,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6256,7 +6479,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -6281,7 +6504,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6293,7 +6516,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6306,7 +6529,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -6343,7 +6566,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6578,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6591,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -6538,7 +6761,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6550,7 +6773,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6563,7 +6786,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -6606,7 +6829,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6618,7 +6841,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6631,7 +6854,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *User) GetUid() uint32 {
@@ -6669,7 +6892,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6904,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6917,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -6743,7 +6966,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +6978,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +6991,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -6820,7 +7043,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6832,7 +7055,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6845,7 +7068,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -6954,7 +7177,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6966,7 +7189,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7202,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NICSpec) GetName() string {
@@ -7031,7 +7254,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7043,7 +7266,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7056,7 +7279,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Peer) GetNode() string {
@@ -7091,7 +7314,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7326,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7116,7 +7339,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -7144,8 +7367,9 @@ type CreateGuestsRequest struct {
 	// images contains one image for each guest, in the order of guests. If it is empty, the guests
 	// boot.
 	Images        []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
-	Packs         []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`     // packs that contain the images
-	Uplinks       []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"` // uplinks that this node opens
+	Packs         []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`        // packs that contain the images
+	Uplinks       []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`    // uplinks that this node opens
+	Gateways      []*Gateway    `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"` // of the networks on which this node has guests
 	Disks         DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
 	Fencing       Fencing       `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -7154,7 +7378,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7166,7 +7390,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7179,7 +7403,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -7238,6 +7462,13 @@ func (x *CreateGuestsRequest) GetUplinks() []*Uplink {
 	return nil
 }
 
+func (x *CreateGuestsRequest) GetGateways() []*Gateway {
+	if x != nil {
+		return x.Gateways
+	}
+	return nil
+}
+
 func (x *CreateGuestsRequest) GetDisks() DiskLoading {
 	if x != nil {
 		return x.Disks
@@ -7264,7 +7495,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7276,7 +7507,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7289,7 +7520,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -7317,7 +7548,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7329,7 +7560,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7342,7 +7573,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -7384,7 +7615,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7396,7 +7627,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7409,7 +7640,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -7481,7 +7712,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7493,7 +7724,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7506,7 +7737,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -7540,7 +7771,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7552,7 +7783,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7796,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -7591,7 +7822,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7834,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7616,7 +7847,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -7636,7 +7867,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7879,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7661,7 +7892,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -7687,7 +7918,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7699,7 +7930,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7712,7 +7943,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -7732,7 +7963,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7744,7 +7975,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7757,7 +7988,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -7782,7 +8013,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7794,7 +8025,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7807,7 +8038,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -7822,7 +8053,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +8065,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8078,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -7894,7 +8125,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7906,7 +8137,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7919,7 +8150,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -8007,7 +8238,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8250,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8263,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 type CutRoundRequest struct {
@@ -8044,7 +8275,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8287,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8300,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -8087,7 +8318,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8099,7 +8330,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8112,7 +8343,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 type PersistRoundRequest struct {
@@ -8124,7 +8355,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8367,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8380,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -8170,7 +8401,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8182,7 +8413,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8195,7 +8426,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -8235,7 +8466,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8247,7 +8478,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8260,7 +8491,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -8336,7 +8567,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8348,7 +8579,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8361,7 +8592,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -8441,7 +8672,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8453,7 +8684,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8466,7 +8697,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -8518,7 +8749,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8530,7 +8761,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8543,7 +8774,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -8591,7 +8822,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8603,7 +8834,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8616,7 +8847,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -8641,7 +8872,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8653,7 +8884,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8666,7 +8897,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -8964,7 +9195,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\x12/\n" +
 	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\x12\x1f\n" +
 	"\vpinned_cpus\x18\x0f \x03(\rR\n" +
-	"pinnedCpus\"\xe0\x03\n" +
+	"pinnedCpus\"\xfa\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -8980,7 +9211,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fframes_injected\x18\n" +
 	" \x01(\x04R\x0eframesInjected\x126\n" +
 	"\x05drops\x18\v \x03(\v2 .fermata.v1.NICStatus.DropsEntryR\x05drops\x12%\n" +
-	"\x0eframes_spoofed\x18\f \x01(\x04R\rframesSpoofed\x1a8\n" +
+	"\x0eframes_spoofed\x18\f \x01(\x04R\rframesSpoofed\x12\x18\n" +
+	"\aaddress\x18\r \x01(\tR\aaddress\x1a8\n" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -9175,7 +9407,23 @@ const file_fermata_proto_rawDesc = "" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06bridge\x18\x02 \x01(\tR\x06bridge\x12-\n" +
 	"\aoutside\x18\x03 \x01(\x0e2\x13.fermata.v1.OutsideR\aoutside\x12\x10\n" +
-	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\xa7\x02\n" +
+	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\xf5\x01\n" +
+	"\aGateway\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
+	"\x06subnet\x18\x02 \x01(\tR\x06subnet\x12\x10\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\x12-\n" +
+	"\aoutside\x18\x04 \x01(\x0e2\x13.fermata.v1.OutsideR\aoutside\x12\x10\n" +
+	"\x03nat\x18\x05 \x01(\bR\x03nat\x12-\n" +
+	"\x05hosts\x18\x06 \x03(\v2\x17.fermata.v1.GatewayHostR\x05hosts\x126\n" +
+	"\bforwards\x18\a \x03(\v2\x1a.fermata.v1.GatewayForwardR\bforwards\"O\n" +
+	"\vGatewayHost\x12\x14\n" +
+	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x10\n" +
+	"\x03mac\x18\x02 \x01(\tR\x03mac\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"R\n" +
+	"\x0eGatewayForward\x12\x14\n" +
+	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\rR\x04port\x12\x16\n" +
+	"\x06listen\x18\x03 \x01(\rR\x06listen\"\xa7\x02\n" +
 	"\fUplinkStatus\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12*\n" +
@@ -9281,7 +9529,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\x97\x03\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xc8\x03\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -9290,7 +9538,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05peers\x18\x05 \x03(\v2\x10.fermata.v1.PeerR\x05peers\x12.\n" +
 	"\x06images\x18\x06 \x03(\v2\x16.fermata.v1.GuestImageR\x06images\x12\x14\n" +
 	"\x05packs\x18\a \x03(\tR\x05packs\x12,\n" +
-	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\x12-\n" +
+	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\x12/\n" +
+	"\bgateways\x18\x14 \x03(\v2\x13.fermata.v1.GatewayR\bgateways\x12-\n" +
 	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12-\n" +
 	"\afencing\x18\n" +
 	" \x01(\x0e2\x13.fermata.v1.FencingR\afencing\"j\n" +
@@ -9517,7 +9766,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -9598,55 +9847,58 @@ var file_fermata_proto_goTypes = []any{
 	(*Processor)(nil),               // 76: fermata.v1.Processor
 	(*ProcessorModel)(nil),          // 77: fermata.v1.ProcessorModel
 	(*Uplink)(nil),                  // 78: fermata.v1.Uplink
-	(*UplinkStatus)(nil),            // 79: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 80: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 81: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 82: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 83: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 84: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 85: fermata.v1.GuestSpec
-	(*Topology)(nil),                // 86: fermata.v1.Topology
-	(*User)(nil),                    // 87: fermata.v1.User
-	(*GuestHooks)(nil),              // 88: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 89: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 90: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 91: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 92: fermata.v1.Peer
-	(*PeerCard)(nil),                // 93: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 94: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 95: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 96: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 97: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 98: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 99: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 100: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 101: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 102: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 103: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 104: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 105: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 106: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 107: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 108: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 109: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 110: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 111: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 112: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 113: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 114: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 115: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 116: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 117: fermata.v1.FinishRoundReply
-	nil,                             // 118: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 119: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 120: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 121: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 122: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*Gateway)(nil),                 // 79: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 80: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 81: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 82: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 83: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 84: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 85: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 86: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 87: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 88: fermata.v1.GuestSpec
+	(*Topology)(nil),                // 89: fermata.v1.Topology
+	(*User)(nil),                    // 90: fermata.v1.User
+	(*GuestHooks)(nil),              // 91: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 92: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 93: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 94: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 95: fermata.v1.Peer
+	(*PeerCard)(nil),                // 96: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 97: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 98: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 99: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 100: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 101: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 102: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 103: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 104: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 105: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 106: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 107: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 108: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 109: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 110: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 111: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 112: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 113: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 114: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 115: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 116: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 117: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 118: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 119: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 120: fermata.v1.FinishRoundReply
+	nil,                             // 121: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 122: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 123: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 124: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 125: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	64,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	118, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	121, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -9657,9 +9909,9 @@ var file_fermata_proto_depIdxs = []int32{
 	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	67,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	119, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	122, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	120, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	123, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 16: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	74,  // 17: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	47,  // 18: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
@@ -9675,7 +9927,7 @@ var file_fermata_proto_depIdxs = []int32{
 	46,  // 28: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	5,   // 29: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
 	65,  // 30: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	79,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	82,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
 	65,  // 32: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	26,  // 33: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	5,   // 34: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
@@ -9684,7 +9936,7 @@ var file_fermata_proto_depIdxs = []int32{
 	6,   // 37: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
 	66,  // 38: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	7,   // 39: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	121, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	124, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
 	68,  // 41: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	2,   // 42: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	69,  // 43: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -9692,148 +9944,152 @@ var file_fermata_proto_depIdxs = []int32{
 	69,  // 45: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
 	73,  // 46: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
 	65,  // 47: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	79,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	82,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
 	75,  // 49: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	9,   // 50: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	122, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	125, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
 	76,  // 52: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
 	77,  // 53: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
 	8,   // 54: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	78,  // 55: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	74,  // 56: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	83,  // 57: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	82,  // 58: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	82,  // 59: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	83,  // 60: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	90,  // 61: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	91,  // 62: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	89,  // 63: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	88,  // 64: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	9,   // 65: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	87,  // 66: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	86,  // 67: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	115, // 68: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	93,  // 69: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	83,  // 70: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	85,  // 71: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	92,  // 72: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	113, // 73: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	78,  // 74: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	0,   // 75: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 76: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	94,  // 77: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	98,  // 78: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	83,  // 79: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 80: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	65,  // 81: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	83,  // 82: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 83: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	105, // 84: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 85: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 86: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	105, // 87: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	105, // 88: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	112, // 89: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	113, // 90: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	68,  // 91: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	115, // 92: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	89,  // 93: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	114, // 94: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	98,  // 95: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	105, // 96: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 97: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 98: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 99: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 100: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 101: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 102: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 103: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 104: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 105: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 106: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 107: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 108: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 109: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 110: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 111: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 112: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 113: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	41,  // 114: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	43,  // 115: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	44,  // 116: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	45,  // 117: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	48,  // 118: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	50,  // 119: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	54,  // 120: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	56,  // 121: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	57,  // 122: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	58,  // 123: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	60,  // 124: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 125: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 126: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 127: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	80,  // 128: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	84,  // 129: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	95,  // 130: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	94,  // 131: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	99,  // 132: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	101, // 133: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	103, // 134: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	58,  // 135: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	60,  // 136: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	106, // 137: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	108, // 138: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	110, // 139: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	116, // 140: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	64,  // 141: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 142: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	64,  // 143: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	63,  // 144: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	63,  // 145: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 146: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	64,  // 147: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	64,  // 148: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	63,  // 149: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	53,  // 150: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 151: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 152: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	67,  // 153: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	63,  // 154: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 155: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	63,  // 156: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	63,  // 157: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	42,  // 158: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	74,  // 159: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	74,  // 160: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	63,  // 161: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	49,  // 162: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	51,  // 163: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	55,  // 164: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	53,  // 165: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	53,  // 166: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	59,  // 167: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	61,  // 168: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	63,  // 169: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 170: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 171: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	81,  // 172: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	74,  // 173: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	96,  // 174: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	97,  // 175: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	100, // 176: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	102, // 177: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	104, // 178: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	59,  // 179: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	61,  // 180: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	107, // 181: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	109, // 182: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	111, // 183: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	117, // 184: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	141, // [141:185] is the sub-list for method output_type
-	97,  // [97:141] is the sub-list for method input_type
-	97,  // [97:97] is the sub-list for extension type_name
-	97,  // [97:97] is the sub-list for extension extendee
-	0,   // [0:97] is the sub-list for field type_name
+	8,   // 55: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	80,  // 56: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	81,  // 57: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	78,  // 58: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	74,  // 59: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	86,  // 60: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	85,  // 61: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	85,  // 62: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	86,  // 63: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	93,  // 64: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	94,  // 65: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	92,  // 66: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	91,  // 67: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	9,   // 68: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	90,  // 69: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	89,  // 70: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	118, // 71: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	96,  // 72: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	86,  // 73: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	88,  // 74: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	95,  // 75: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	116, // 76: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	78,  // 77: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	79,  // 78: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 79: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 80: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	97,  // 81: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	101, // 82: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	86,  // 83: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	86,  // 84: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	65,  // 85: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	86,  // 86: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	86,  // 87: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	108, // 88: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 89: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 90: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	108, // 91: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	108, // 92: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	115, // 93: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	116, // 94: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	68,  // 95: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	118, // 96: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	92,  // 97: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	117, // 98: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	101, // 99: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	108, // 100: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 101: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 102: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 103: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 104: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 105: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 106: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 107: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 108: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 109: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 110: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 111: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 112: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 113: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 114: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 115: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 116: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 117: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	41,  // 118: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	43,  // 119: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	44,  // 120: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	45,  // 121: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	48,  // 122: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	50,  // 123: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	54,  // 124: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	56,  // 125: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	57,  // 126: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	58,  // 127: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	60,  // 128: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 129: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 130: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 131: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	83,  // 132: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	87,  // 133: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	98,  // 134: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	97,  // 135: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	102, // 136: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	104, // 137: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	106, // 138: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	58,  // 139: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	60,  // 140: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	109, // 141: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	111, // 142: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	113, // 143: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	119, // 144: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	64,  // 145: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 146: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	64,  // 147: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	63,  // 148: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	63,  // 149: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 150: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	64,  // 151: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	64,  // 152: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	63,  // 153: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	53,  // 154: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 155: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 156: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	67,  // 157: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	63,  // 158: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 159: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	63,  // 160: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	63,  // 161: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	42,  // 162: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	74,  // 163: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	74,  // 164: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	63,  // 165: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	49,  // 166: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	51,  // 167: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	55,  // 168: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	53,  // 169: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	53,  // 170: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	59,  // 171: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	61,  // 172: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	63,  // 173: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 174: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 175: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	84,  // 176: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	74,  // 177: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	99,  // 178: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	100, // 179: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	103, // 180: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	105, // 181: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	107, // 182: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	59,  // 183: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	61,  // 184: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	110, // 185: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	112, // 186: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	114, // 187: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	120, // 188: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	145, // [145:189] is the sub-list for method output_type
+	101, // [101:145] is the sub-list for method input_type
+	101, // [101:101] is the sub-list for extension type_name
+	101, // [101:101] is the sub-list for extension extendee
+	0,   // [0:101] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -9855,7 +10111,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   114,
+			NumMessages:   117,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
