@@ -19,11 +19,8 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 	if s.Policies.Fencing() != fencing.Off && !slices.Contains(node.GetFeatures(), api.FeatureFencing) {
 		return fmt.Sprintf("the agent of node %s is too old to fence guests; upgrade it", node.GetName())
 	}
-	if g.WatchdogDevice && !slices.Contains(node.GetFeatures(), api.FeatureWatchdogDevice) {
-		return fmt.Sprintf("the agent of node %s is too old for watchdog_device; upgrade it", node.GetName())
-	}
-	if g.Hooks != nil && !slices.Contains(node.GetFeatures(), api.FeatureHooks) {
-		return fmt.Sprintf("the agent of node %s is too old for hooks; upgrade it", node.GetName())
+	if keys := g.UnknownTo(node.GetFeatures()); len(keys) > 0 {
+		return fmt.Sprintf("the agent of node %s is too old for %s; upgrade it", node.GetName(), strings.Join(keys, ", "))
 	}
 	for _, d := range g.Disks {
 		plain := d.Image == "" && d.SizeBytes == 0 && d.Bus == "" && !d.CDROM && !d.NoFlush

@@ -2,7 +2,6 @@ package assign
 
 import (
 	"fmt"
-	"slices"
 
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -16,9 +15,6 @@ func unsuitedLayout(g spec.Guest, node *api.NodeInfo) string {
 	}
 	parts, page := max(g.Topology.NUMANodes, 1), node.GetHugePageBytes()
 	switch name := node.GetName(); {
-	case !slices.Contains(node.GetFeatures(), api.FeatureTopology):
-		return fmt.Sprintf("the agent of node %s is too old for sockets, threads, numa_nodes, pin and huge_pages; "+
-			"upgrade it", name)
 	case g.HugePages && page == 0:
 		return fmt.Sprintf("it needs huge pages, but the memory_dir of node %s is not on hugetlbfs, "+
 			"or its guest_memory is anonymous", name)

@@ -196,15 +196,6 @@ func (s *Spec) decodePolicies(at place) {
 	}
 }
 
-// templateKeys are the keys of defaults. A guest can have the same keys.
-var templateKeys = []string{"memory", "vcpus", "sockets", "cores", "threads", "numa_nodes", "pin", "huge_pages", "accel", "machine", "cpu", "cpu_requested", "kernel", "initrd", "cmdline", "disks", "nics", "node", "guest_agent", "guest_tool", "watchdog_device", "hooks", "excluded_memory"}
-
-// guestKeys are the keys of one entry of guests.
-var guestKeys = append([]string{"name", "count", "prefix", "adopt"}, templateKeys...)
-
-// adoptedKeys are the keys of an entry for an existing QEMU.
-var adoptedKeys = []string{"name", "adopt", "node", "excluded_memory"}
-
 // entry is one element of guests: one guest, or count of them.
 type entry struct {
 	at    place

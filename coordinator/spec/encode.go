@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"fermata/imageio/extent"
-
 	"go.yaml.in/yaml/v3"
 )
 
@@ -16,7 +14,7 @@ type (
 	fileSpec struct {
 		Name      string        `yaml:"name"`
 		Networks  []fileNetwork `yaml:"networks,omitempty"`
-		Guests    []fileGuest   `yaml:"guests"`
+		Guests    []*yaml.Node  `yaml:"guests"`
 		Placement filePlacement `yaml:"placement"`
 		Policies  filePolicies  `yaml:"policies"`
 	}
@@ -40,33 +38,6 @@ type (
 		Checkpoint   *fileSchedule `yaml:"checkpoint,omitempty"`
 		Recovery     *fileRecovery `yaml:"recovery,omitempty"`
 		Fence        Fence         `yaml:"fence,omitempty"`
-	}
-	fileGuest struct {
-		Name    string     `yaml:"name"`
-		Adopt   string     `yaml:"adopt,omitempty"`
-		Memory  string     `yaml:"memory,omitempty"`
-		VCPUs   uint32     `yaml:"vcpus,omitempty"`
-		Accel   string     `yaml:"accel,omitempty"`
-		Machine string     `yaml:"machine,omitempty"`
-		CPU     string     `yaml:"cpu,omitempty"`
-		Asked   string     `yaml:"cpu_requested,omitempty"`
-		Kernel  string     `yaml:"kernel,omitempty"`
-		Initrd  string     `yaml:"initrd,omitempty"`
-		Cmdline string     `yaml:"cmdline,omitempty"`
-		Disks   []fileDisk `yaml:"disks,omitempty"`
-		NICs    []fileNIC  `yaml:"nics,omitempty"`
-		Node    string     `yaml:"node,omitempty"`
-
-		Topology  Topology `yaml:",inline"`
-		Pin       bool     `yaml:"pin,omitempty"`
-		HugePages bool     `yaml:"huge_pages,omitempty"`
-
-		GuestAgent     bool `yaml:"guest_agent,omitempty"`
-		GuestTool      bool `yaml:"guest_tool,omitempty"`
-		WatchdogDevice bool `yaml:"watchdog_device,omitempty"`
-
-		Hooks          *Hooks      `yaml:"hooks,omitempty"`
-		ExcludedMemory []fileRange `yaml:"excluded_memory,omitempty"`
 	}
 	fileRange struct {
 		Start string `yaml:"start"`
@@ -114,7 +85,11 @@ func (s *Spec) Encode() ([]byte, error) {
 		f.Networks = append(f.Networks, network)
 	}
 	for i := range s.Guests {
-		f.Guests = append(f.Guests, fileGuestOf(&s.Guests[i]))
+		entry, err := s.Guests[i].canonical()
+		if err != nil {
+			return nil, fmt.Errorf("encode cluster %s: %w", s.Name, err)
+		}
+		f.Guests = append(f.Guests, entry)
 	}
 	var b bytes.Buffer
 	enc := yaml.NewEncoder(&b)
@@ -147,33 +122,7 @@ func (g *Guest) leastBytes() int {
 	return n
 }
 
-func fileGuestOf(g *Guest) fileGuest {
-	if g.Adopt != "" {
-		return fileGuest{Name: g.Name, Adopt: g.Adopt, Node: g.Node, ExcludedMemory: fileRanges(g.ExcludedMemory)}
-	}
-	f := fileGuest{
-		Name:    g.Name,
-		Memory:  formatSize(g.MemoryBytes),
-		VCPUs:   g.VCPUs,
-		Accel:   g.Accel,
-		Machine: g.Machine,
-		CPU:     g.CPU,
-		Asked:   g.RequestedCPU,
-		Kernel:  escape(g.Kernel),
-		Initrd:  escape(g.Initrd),
-		Cmdline: escape(g.Cmdline),
-		Node:    g.Node,
-
-		Topology: g.Topology, Pin: g.Pin, HugePages: g.HugePages,
-		GuestAgent: g.GuestAgent, GuestTool: g.GuestTool, WatchdogDevice: g.WatchdogDevice,
-		Hooks: g.Hooks, ExcludedMemory: fileRanges(g.ExcludedMemory),
-	}
-	if g.OpenMachine {
-		f.Machine = ""
-	}
-	if g.OpenCPU {
-		f.CPU = ""
-	}
+func fileDisks(g *Guest) (out []fileDisk) {
 	for _, d := range g.Disks {
 		disk := fileDisk{
 			Name: d.Name, Image: d.Image, Path: escape(d.Path), Format: d.Format, Bus: d.Bus, CDROM: d.CDROM,
@@ -185,16 +134,20 @@ func fileGuestOf(g *Guest) fileGuest {
 		if d.QuotaBytes != 0 {
 			disk.Quota = formatSize(d.QuotaBytes)
 		}
-		f.Disks = append(f.Disks, disk)
+		out = append(out, disk)
 	}
-	for _, n := range g.NICs {
-		f.NICs = append(f.NICs, fileNIC{Network: n.Network, Name: n.Name, MAC: n.MAC})
-	}
-	return f
+	return out
 }
 
-func fileRanges(ranges []extent.Extent) (out []fileRange) {
-	for _, r := range ranges {
+func fileNICs(g *Guest) (out []fileNIC) {
+	for _, n := range g.NICs {
+		out = append(out, fileNIC{Network: n.Network, Name: n.Name, MAC: n.MAC})
+	}
+	return out
+}
+
+func fileRanges(g *Guest) (out []fileRange) {
+	for _, r := range g.ExcludedMemory {
 		out = append(out, fileRange{Start: fmt.Sprintf("%#x", r.Off), Size: formatSize(uint64(r.Len))})
 	}
 	return out

@@ -17,11 +17,6 @@ func SameMachines(now, then *Spec) error {
 		was[g.Name] = g
 	}
 	var differences []string
-	differ := func(guest, what string, is, held any) {
-		if is != held {
-			differences = append(differences, fmt.Sprintf("guest %s: %s %v, in the checkpoint %v", guest, what, is, held))
-		}
-	}
 	for _, is := range now.Guests {
 		held, ok := was[is.Name]
 		if !ok {
@@ -29,20 +24,14 @@ func SameMachines(now, then *Spec) error {
 			continue
 		}
 		delete(was, is.Name)
-		if !is.takesMachine(held) {
-			differ(is.Name, "machine", is.Machine, held.Machine)
+		for _, k := range guestTable {
+			if k.machine == nil {
+				continue
+			}
+			if how := k.machine(&is, &held); how != "" {
+				differences = append(differences, fmt.Sprintf("guest %s: %s", is.Name, how))
+			}
 		}
-		if !is.takesCPU(held) {
-			differ(is.Name, "cpu", is.CPU, held.CPU)
-		}
-		differ(is.Name, "memory", is.MemoryBytes, held.MemoryBytes)
-		differ(is.Name, "vcpus", is.VCPUs, held.VCPUs)
-		differ(is.Name, "topology", is.Topology, held.Topology)
-		differ(is.Name, "disks", len(is.Disks), len(held.Disks))
-		differ(is.Name, "guest agent", is.GuestAgent, held.GuestAgent)
-		differ(is.Name, "guest tool", is.GuestTool, held.GuestTool)
-		differ(is.Name, "watchdog device", is.WatchdogDevice, held.WatchdogDevice)
-		differ(is.Name, "nics", len(is.NICs), len(held.NICs))
 	}
 	for _, g := range then.Guests {
 		if _, left := was[g.Name]; left {

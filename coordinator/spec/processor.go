@@ -27,20 +27,6 @@ var featureAliases = map[string]string{
 	"avx512-bitalg": "avx512bitalg",
 }
 
-// decodeProcessor reads the keys of an entry that describe machine and processor.
-func (g *Guest) decodeProcessor(f map[string]place) {
-	g.Machine, g.OpenMachine, g.CPU, g.OpenCPU = defaultMachine, true, defaultCPU, true
-	if p, given := f["machine"]; given {
-		g.Machine, g.OpenMachine = p.machine(), false
-	}
-	if p, given := f["cpu"]; given {
-		g.CPU, g.OpenCPU = p.cpu(), false
-	}
-	if p, given := f["cpu_requested"]; given {
-		g.RequestedCPU = p.cpu()
-	}
-}
-
 // machine reads a machine type. It refuses aliases such as q35, because their meaning
 // changes with the version of QEMU, and a checkpoint could then not be restarted.
 func (p place) machine() string {

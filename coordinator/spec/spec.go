@@ -198,42 +198,39 @@ type NIC struct {
 // GuestSpecs returns the cluster's guests in the form that is sent to nodes.
 func (s *Spec) GuestSpecs() []*api.GuestSpec {
 	specs := make([]*api.GuestSpec, 0, len(s.Guests))
-	for _, g := range s.Guests {
-		a := &api.GuestSpec{
-			Name:           g.Name,
-			Accel:          g.Accel,
-			Machine:        g.Machine,
-			Cpu:            g.CPU,
-			MemoryBytes:    g.MemoryBytes,
-			Vcpus:          g.VCPUs,
-			Kernel:         g.Kernel,
-			Initrd:         g.Initrd,
-			Cmdline:        g.Cmdline,
-			Adopt:          g.Adopt,
-			GuestAgent:     g.GuestAgent,
-			GuestTool:      g.GuestTool,
-			WatchdogDevice: g.WatchdogDevice,
-			Hooks:          g.Hooks.api(),
-			Topology:       g.Topology.api(),
-			Pin:            g.Pin,
-			HugePages:      g.HugePages,
-		}
-		for _, r := range g.ExcludedMemory {
-			a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})
-		}
-		for _, d := range g.Disks {
-			a.Disks = append(a.Disks, &api.DiskSpec{
-				Name: d.Name, Image: d.Image, Path: d.Path, Format: d.Format, SizeBytes: d.SizeBytes,
-				Bus: d.Bus, Cdrom: d.CDROM, ReadOnly: d.ReadOnly, NoFlush: d.NoFlush,
-				Werror: d.WriteError, Rerror: d.ReadError, QuotaBytes: d.QuotaBytes,
-			})
-		}
-		for _, n := range g.NICs {
-			a.Nics = append(a.Nics, &api.NICSpec{Name: n.Name, Network: n.Network, Mac: n.MAC, Mtu: s.mtu(n.Network), Bridge: s.network(n.Network).Bridge})
+	for i := range s.Guests {
+		g := &s.Guests[i]
+		a := &api.GuestSpec{Name: g.Name, Adopt: g.Adopt}
+		for _, k := range guestTable {
+			if k.send != nil {
+				k.send(s, g, a)
+			}
 		}
 		specs = append(specs, a)
 	}
 	return specs
+}
+
+func sendRanges(_ *Spec, g *Guest, a *api.GuestSpec) {
+	for _, r := range g.ExcludedMemory {
+		a.ExcludedMemory = append(a.ExcludedMemory, &api.MemoryRange{Start: uint64(r.Off), Bytes: uint64(r.Len)})
+	}
+}
+
+func sendDisks(_ *Spec, g *Guest, a *api.GuestSpec) {
+	for _, d := range g.Disks {
+		a.Disks = append(a.Disks, &api.DiskSpec{
+			Name: d.Name, Image: d.Image, Path: d.Path, Format: d.Format, SizeBytes: d.SizeBytes,
+			Bus: d.Bus, Cdrom: d.CDROM, ReadOnly: d.ReadOnly, NoFlush: d.NoFlush,
+			Werror: d.WriteError, Rerror: d.ReadError, QuotaBytes: d.QuotaBytes,
+		})
+	}
+}
+
+func sendNICs(s *Spec, g *Guest, a *api.GuestSpec) {
+	for _, n := range g.NICs {
+		a.Nics = append(a.Nics, &api.NICSpec{Name: n.Name, Network: n.Network, Mac: n.MAC, Mtu: s.mtu(n.Network), Bridge: s.network(n.Network).Bridge})
+	}
 }
 
 // network returns the network with this name, which Decode has checked.

@@ -57,46 +57,13 @@ func patternOf(at place, text string, ok bool) pattern {
 // value in defaults is found again in every entry, but the report lists each problem only
 // once.
 func decodeTemplate(f map[string]place) *template {
-	t := &template{guestBase: Guest{Accel: defaultAccel, VCPUs: 1}}
-	g := &t.guestBase
-	if p, given := f["memory"]; given {
-		t.hasMemory = true // wrong memory is not reported as missing
-		g.MemoryBytes = p.memory()
-	}
-	if p, given := f["vcpus"]; given {
-		g.VCPUs, t.hasVCPUs = p.number(1, maxVCPUs), true
-	}
-	g.decodeTopology(f)
-	if p, given := f["accel"]; given {
-		g.Accel = p.oneOf("kvm", "tcg", "auto")
-	}
-	g.decodeProcessor(f)
-	if p, given := f["node"]; given {
-		t.nodes = p.nodeNames()
-	}
-	if p, given := f["guest_agent"]; given {
-		g.GuestAgent = p.boolean()
-	}
-	if p, given := f["guest_tool"]; given {
-		g.GuestTool = p.boolean()
-	}
-	if p, given := f["watchdog_device"]; given {
-		g.WatchdogDevice = p.boolean()
-	}
-	if p, given := f["hooks"]; given {
-		g.Hooks = decodeHooks(p)
-	}
-	if p, given := f["excluded_memory"]; given {
-		g.ExcludedMemory = decodeRanges(p)
-	}
-	t.kernel = pathAt(f["kernel"])
-	t.initrd = pathAt(f["initrd"])
-	t.cmdline = patternAt(f["cmdline"])
-	if p, given := f["disks"]; given {
-		t.decodeDisks(p)
-	}
-	if p, given := f["nics"]; given {
-		t.decodeNICs(p)
+	t := &template{guestBase: Guest{
+		Accel: defaultAccel, VCPUs: 1, Machine: defaultMachine, OpenMachine: true, CPU: defaultCPU, OpenCPU: true,
+	}}
+	for _, k := range guestTable {
+		if p, given := f[k.name]; given {
+			k.read(t, p)
+		}
 	}
 	return t
 }

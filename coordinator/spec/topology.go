@@ -37,26 +37,6 @@ func (t Topology) api() *api.Topology {
 	return &api.Topology{Sockets: t.Sockets, Cores: t.Cores, Threads: t.Threads, NumaNodes: t.NUMANodes}
 }
 
-// decodeTopology reads the keys of an entry that arrange vCPUs and memory, as they are written.
-func (g *Guest) decodeTopology(f map[string]place) {
-	number := func(key string, most uint32) uint32 {
-		if p, given := f[key]; given {
-			return p.number(1, most)
-		}
-		return 0
-	}
-	g.Topology = Topology{
-		Sockets: number("sockets", maxVCPUs), Cores: number("cores", maxVCPUs), Threads: number("threads", maxVCPUs),
-		NUMANodes: number("numa_nodes", maxNUMANodes),
-	}
-	if p, given := f["pin"]; given {
-		g.Pin = p.boolean()
-	}
-	if p, given := f["huge_pages"]; given {
-		g.HugePages = p.boolean()
-	}
-}
-
 // completeTopology derives the numbers that an entry omits from those that it has, and checks the result.
 func (g *Guest) completeTopology(at place, hasVCPUs bool) {
 	t := g.Topology

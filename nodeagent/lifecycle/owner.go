@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"google.golang.org/protobuf/proto"
+
 	"fermata/nodeagent/diskmatch"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/storage"
@@ -82,9 +84,11 @@ func (adopted) checkSpec(spec *api.GuestSpec) error {
 	if !filepath.IsAbs(spec.Adopt) {
 		return fault.New(fault.Invalid, "guest %s: adopt: path %q is not absolute", spec.GetName(), spec.Adopt)
 	}
-	if spec.MemoryBytes != 0 || spec.Vcpus != 0 || spec.Machine != "" || spec.Cpu != "" || spec.Accel != "" ||
-		spec.Topology != nil || spec.Pin || spec.HugePages ||
-		spec.Kernel != "" || spec.Initrd != "" || spec.Cmdline != "" || len(spec.Nics) > 0 || len(spec.Disks) > 0 || spec.GuestTool || spec.WatchdogDevice || spec.Hooks != nil {
+	allowed := &api.GuestSpec{
+		Name: spec.Name, Adopt: spec.Adopt, ExcludedMemory: spec.ExcludedMemory, GuestAgent: spec.GuestAgent,
+		Job: spec.Job, User: spec.User,
+	}
+	if !proto.Equal(spec, allowed) {
 		return fault.New(fault.Invalid, "guest %s: an adopted guest keeps its machine; remove machine settings, cards and disks from its specification", spec.GetName())
 	}
 	return nil
