@@ -3505,6 +3505,102 @@ func (x *ConsoleChunk) GetOffset() uint64 {
 	return 0
 }
 
+type ScreenshotRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScreenshotRequest) Reset() {
+	*x = ScreenshotRequest{}
+	mi := &file_fermata_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScreenshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScreenshotRequest) ProtoMessage() {}
+
+func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
+func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *ScreenshotRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ScreenshotRequest) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+type ScreenshotReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Png           []byte                 `protobuf:"bytes,1,opt,name=png,proto3" json:"png,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScreenshotReply) Reset() {
+	*x = ScreenshotReply{}
+	mi := &file_fermata_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScreenshotReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScreenshotReply) ProtoMessage() {}
+
+func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
+func (*ScreenshotReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ScreenshotReply) GetPng() []byte {
+	if x != nil {
+		return x.Png
+	}
+	return nil
+}
+
 type TraceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -3515,7 +3611,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3623,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3636,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -3568,7 +3664,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3676,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3689,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -3632,7 +3728,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3644,7 +3740,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3657,7 +3753,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -3734,7 +3830,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3842,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3855,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Event) GetStep() string {
@@ -3913,7 +4009,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +4021,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +4034,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Cluster) GetName() string {
@@ -4062,7 +4158,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4074,7 +4170,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4087,7 +4183,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -4216,7 +4312,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4324,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4337,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NICStatus) GetName() string {
@@ -4380,7 +4476,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4392,7 +4488,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4405,7 +4501,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -4657,7 +4753,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +4765,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +4778,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GuestReport) GetName() string {
@@ -4987,7 +5083,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5095,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5108,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DiskReport) GetName() string {
@@ -5082,7 +5178,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5190,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5203,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -5214,7 +5310,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5226,7 +5322,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5239,7 +5335,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -5293,7 +5389,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5401,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5414,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -5374,7 +5470,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5386,7 +5482,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5399,7 +5495,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Damage) GetObject() string {
@@ -5459,7 +5555,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5471,7 +5567,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5484,7 +5580,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -5682,7 +5778,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5694,7 +5790,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5707,7 +5803,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -5752,7 +5848,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5764,7 +5860,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5777,7 +5873,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Processor) GetAccel() string {
@@ -5827,7 +5923,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5839,7 +5935,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5852,7 +5948,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -5889,7 +5985,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5901,7 +5997,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5914,7 +6010,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -5961,7 +6057,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6069,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6082,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -6050,7 +6146,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6158,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6171,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -6111,7 +6207,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6123,7 +6219,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6136,7 +6232,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -6176,7 +6272,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6188,7 +6284,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6201,7 +6297,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -6272,7 +6368,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6380,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6393,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -6329,7 +6425,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6341,7 +6437,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6354,7 +6450,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -6391,7 +6487,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6403,7 +6499,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6416,7 +6512,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -6454,7 +6550,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6466,7 +6562,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6479,7 +6575,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -6504,7 +6600,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6516,7 +6612,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6529,7 +6625,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -6560,13 +6656,19 @@ type GuestSpec struct {
 	Topology       *Topology      `protobuf:"bytes,20,opt,name=topology,proto3" json:"topology,omitempty"`                                    // absent: one socket, with a core for each vCPU
 	Pin            bool           `protobuf:"varint,21,opt,name=pin,proto3" json:"pin,omitempty"`                                             // each vCPU has a processor of the node to itself, and memory is on the same NUMA node
 	HugePages      bool           `protobuf:"varint,22,opt,name=huge_pages,json=hugePages,proto3" json:"huge_pages,omitempty"`                // memory consists of huge pages
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The next five fields apply when the guest boots. A restored guest has the machine and the seed of its image.
+	Firmware      string     `protobuf:"bytes,30,opt,name=firmware,proto3" json:"firmware,omitempty"`                    // bios or uefi; empty: what its disks need
+	Display       bool       `protobuf:"varint,31,opt,name=display,proto3" json:"display,omitempty"`                     // it has a VGA card
+	Rng           bool       `protobuf:"varint,32,opt,name=rng,proto3" json:"rng,omitempty"`                             // it has a virtio-rng device
+	Vmgenid       bool       `protobuf:"varint,33,opt,name=vmgenid,proto3" json:"vmgenid,omitempty"`                     // it has a generation ID
+	CloudInit     *CloudInit `protobuf:"bytes,34,opt,name=cloud_init,json=cloudInit,proto3" json:"cloud_init,omitempty"` // absent: it gets no seed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6578,7 +6680,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6591,7 +6693,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -6748,6 +6850,110 @@ func (x *GuestSpec) GetHugePages() bool {
 	return false
 }
 
+func (x *GuestSpec) GetFirmware() string {
+	if x != nil {
+		return x.Firmware
+	}
+	return ""
+}
+
+func (x *GuestSpec) GetDisplay() bool {
+	if x != nil {
+		return x.Display
+	}
+	return false
+}
+
+func (x *GuestSpec) GetRng() bool {
+	if x != nil {
+		return x.Rng
+	}
+	return false
+}
+
+func (x *GuestSpec) GetVmgenid() bool {
+	if x != nil {
+		return x.Vmgenid
+	}
+	return false
+}
+
+func (x *GuestSpec) GetCloudInit() *CloudInit {
+	if x != nil {
+		return x.CloudInit
+	}
+	return nil
+}
+
+// CloudInit is what a guest's NoCloud seed says, besides the guest's name and the keys of the cluster.
+type CloudInit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`                      // who can log in
+	SshKeys       []string               `protobuf:"bytes,2,rep,name=ssh_keys,json=sshKeys,proto3" json:"ssh_keys,omitempty"` // lines of authorized_keys
+	UserData      string                 `protobuf:"bytes,3,opt,name=user_data,json=userData,proto3" json:"user_data,omitempty"`
+	DhcpCards     []string               `protobuf:"bytes,4,rep,name=dhcp_cards,json=dhcpCards,proto3" json:"dhcp_cards,omitempty"` // names of the cards that get their address by DHCP
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloudInit) Reset() {
+	*x = CloudInit{}
+	mi := &file_fermata_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloudInit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloudInit) ProtoMessage() {}
+
+func (x *CloudInit) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
+func (*CloudInit) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *CloudInit) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *CloudInit) GetSshKeys() []string {
+	if x != nil {
+		return x.SshKeys
+	}
+	return nil
+}
+
+func (x *CloudInit) GetUserData() string {
+	if x != nil {
+		return x.UserData
+	}
+	return ""
+}
+
+func (x *CloudInit) GetDhcpCards() []string {
+	if x != nil {
+		return x.DhcpCards
+	}
+	return nil
+}
+
 // Topology arranges the vCPUs of a guest. Their number is the product of the first three fields.
 type Topology struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6761,7 +6967,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6773,7 +6979,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6786,7 +6992,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -6829,7 +7035,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6841,7 +7047,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6854,7 +7060,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *User) GetUid() uint32 {
@@ -6892,7 +7098,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6904,7 +7110,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6917,7 +7123,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -6966,7 +7172,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6978,7 +7184,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6991,7 +7197,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -7043,7 +7249,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7055,7 +7261,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7068,7 +7274,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -7177,7 +7383,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7189,7 +7395,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7202,7 +7408,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NICSpec) GetName() string {
@@ -7254,7 +7460,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +7472,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +7485,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Peer) GetNode() string {
@@ -7314,7 +7520,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7326,7 +7532,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7339,7 +7545,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -7378,7 +7584,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7390,7 +7596,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7403,7 +7609,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -7495,7 +7701,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7507,7 +7713,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7520,7 +7726,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -7548,7 +7754,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7560,7 +7766,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7573,7 +7779,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -7609,13 +7815,14 @@ type CreateGuestsUpdate struct {
 	FirmwareReplaced string        `protobuf:"bytes,6,opt,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // blocks that contain the node's firmware instead, each with its file
 	MemoryMissing    string        `protobuf:"bytes,7,opt,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // blocks that stay empty until the guest is booted from scratch
 	Storage          []*StorageUse `protobuf:"bytes,8,rep,name=storage,proto3" json:"storage,omitempty"`                                           // of an adopted guest; set together with created
+	Unbootable       string        `protobuf:"bytes,20,opt,name=unbootable,proto3" json:"unbootable,omitempty"`                                    // why the firmware will find nothing to boot; set together with created
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7627,7 +7834,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7640,7 +7847,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -7699,6 +7906,13 @@ func (x *CreateGuestsUpdate) GetStorage() []*StorageUse {
 	return nil
 }
 
+func (x *CreateGuestsUpdate) GetUnbootable() string {
+	if x != nil {
+		return x.Unbootable
+	}
+	return ""
+}
+
 // StorageUse names a file, block device or network volume that holds a disk of an adopted guest, or
 // a backing image of the disk.
 type StorageUse struct {
@@ -7712,7 +7926,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7724,7 +7938,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7737,7 +7951,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -7771,7 +7985,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7783,7 +7997,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7796,7 +8010,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -7822,7 +8036,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +8048,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8061,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -7867,7 +8081,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7879,7 +8093,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +8106,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -7918,7 +8132,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +8144,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7943,7 +8157,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -7963,7 +8177,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7975,7 +8189,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7988,7 +8202,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -8013,7 +8227,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8239,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8252,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -8053,7 +8267,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8065,7 +8279,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8078,7 +8292,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -8125,7 +8339,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8137,7 +8351,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8150,7 +8364,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -8238,7 +8452,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +8464,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +8477,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 type CutRoundRequest struct {
@@ -8275,7 +8489,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +8501,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8514,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -8318,7 +8532,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8330,7 +8544,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8557,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 type PersistRoundRequest struct {
@@ -8355,7 +8569,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8367,7 +8581,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8380,7 +8594,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -8401,7 +8615,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8413,7 +8627,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8426,7 +8640,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -8466,7 +8680,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8478,7 +8692,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8491,7 +8705,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -8567,7 +8781,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8579,7 +8793,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8592,7 +8806,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -8672,7 +8886,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8684,7 +8898,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8697,7 +8911,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -8749,7 +8963,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8761,7 +8975,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8774,7 +8988,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -8822,7 +9036,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8834,7 +9048,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8847,7 +9061,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -8872,7 +9086,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8884,7 +9098,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8897,7 +9111,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -9127,7 +9341,12 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\":\n" +
 	"\fConsoleChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"B\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\"C\n" +
+	"\x11ScreenshotRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
+	"\x0fScreenshotReply\x12\x10\n" +
+	"\x03png\x18\x01 \x01(\fR\x03png\"B\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"e\n" +
@@ -9451,7 +9670,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xd2\x05\n" +
+	"\x0fDescribeRequest\"\xea\x06\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -9478,7 +9697,19 @@ const file_fermata_proto_rawDesc = "" +
 	"\btopology\x18\x14 \x01(\v2\x14.fermata.v1.TopologyR\btopology\x12\x10\n" +
 	"\x03pin\x18\x15 \x01(\bR\x03pin\x12\x1d\n" +
 	"\n" +
-	"huge_pages\x18\x16 \x01(\bR\thugePages\"s\n" +
+	"huge_pages\x18\x16 \x01(\bR\thugePages\x12\x1a\n" +
+	"\bfirmware\x18\x1e \x01(\tR\bfirmware\x12\x18\n" +
+	"\adisplay\x18\x1f \x01(\bR\adisplay\x12\x10\n" +
+	"\x03rng\x18  \x01(\bR\x03rng\x12\x18\n" +
+	"\avmgenid\x18! \x01(\bR\avmgenid\x124\n" +
+	"\n" +
+	"cloud_init\x18\" \x01(\v2\x15.fermata.v1.CloudInitR\tcloudInit\"v\n" +
+	"\tCloudInit\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x19\n" +
+	"\bssh_keys\x18\x02 \x03(\tR\asshKeys\x12\x1b\n" +
+	"\tuser_data\x18\x03 \x01(\tR\buserData\x12\x1d\n" +
+	"\n" +
+	"dhcp_cards\x18\x04 \x03(\tR\tdhcpCards\"s\n" +
 	"\bTopology\x12\x18\n" +
 	"\asockets\x18\x01 \x01(\rR\asockets\x12\x14\n" +
 	"\x05cores\x18\x02 \x01(\rR\x05cores\x12\x18\n" +
@@ -9551,7 +9782,7 @@ const file_fermata_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\achecked\x18\x03 \x01(\bR\achecked\"\xb3\x02\n" +
+	"\achecked\x18\x03 \x01(\bR\achecked\"\xd3\x02\n" +
 	"\x12CreateGuestsUpdate\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x1d\n" +
 	"\n" +
@@ -9562,7 +9793,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fframes_injected\x18\x05 \x01(\x04R\x0eframesInjected\x12+\n" +
 	"\x11firmware_replaced\x18\x06 \x01(\tR\x10firmwareReplaced\x12%\n" +
 	"\x0ememory_missing\x18\a \x01(\tR\rmemoryMissing\x120\n" +
-	"\astorage\x18\b \x03(\v2\x16.fermata.v1.StorageUseR\astorage\"R\n" +
+	"\astorage\x18\b \x03(\v2\x16.fermata.v1.StorageUseR\astorage\x12\x1e\n" +
+	"\n" +
+	"unbootable\x18\x14 \x01(\tR\n" +
+	"unbootable\"R\n" +
 	"\n" +
 	"StorageUse\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x18\n" +
@@ -9699,7 +9933,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xd2\x11\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\x9c\x12\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -9730,14 +9964,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0eListOperations\x12!.fermata.v1.ListOperationsRequest\x1a\x1f.fermata.v1.ListOperationsReply\x12F\n" +
 	"\fGetOperation\x12\x1f.fermata.v1.GetOperationRequest\x1a\x15.fermata.v1.Operation\x12L\n" +
 	"\x0fCancelOperation\x12\".fermata.v1.CancelOperationRequest\x1a\x15.fermata.v1.Operation\x12A\n" +
-	"\aConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12;\n" +
+	"\aConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12H\n" +
+	"\n" +
+	"Screenshot\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12;\n" +
 	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12D\n" +
 	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
 	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
 	"\bRegistry\x12B\n" +
-	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\x96\a\n" +
+	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xe0\a\n" +
 	"\x04Node\x12=\n" +
 	"\bDescribe\x12\x1b.fermata.v1.DescribeRequest\x1a\x14.fermata.v1.NodeInfo\x12N\n" +
 	"\vCheckGuests\x12\x1e.fermata.v1.CheckGuestsRequest\x1a\x1d.fermata.v1.CheckGuestsUpdate0\x01\x12Q\n" +
@@ -9746,7 +9982,9 @@ const file_fermata_proto_rawDesc = "" +
 	"StepClocks\x12\x1d.fermata.v1.StepClocksRequest\x1a\x1b.fermata.v1.StepClocksReply\x12Q\n" +
 	"\rReleaseGuests\x12 .fermata.v1.ReleaseGuestsRequest\x1a\x1e.fermata.v1.ReleaseGuestsReply\x12Q\n" +
 	"\rDestroyGuests\x12 .fermata.v1.DestroyGuestsRequest\x1a\x1e.fermata.v1.DestroyGuestsReply\x12E\n" +
-	"\vReadConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12A\n" +
+	"\vReadConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12H\n" +
+	"\n" +
+	"ReadScreen\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12A\n" +
 	"\vTraceFrames\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12N\n" +
 	"\fPrepareRound\x12\x1f.fermata.v1.PrepareRoundRequest\x1a\x1d.fermata.v1.PrepareRoundReply\x12B\n" +
 	"\bCutRound\x12\x1b.fermata.v1.CutRoundRequest\x1a\x19.fermata.v1.CutRoundReply\x12Q\n" +
@@ -9766,7 +10004,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 117)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(Fencing)(0),                    // 1: fermata.v1.Fencing
@@ -9828,77 +10066,80 @@ var file_fermata_proto_goTypes = []any{
 	(*CancelOperationRequest)(nil),  // 57: fermata.v1.CancelOperationRequest
 	(*ConsoleRequest)(nil),          // 58: fermata.v1.ConsoleRequest
 	(*ConsoleChunk)(nil),            // 59: fermata.v1.ConsoleChunk
-	(*TraceRequest)(nil),            // 60: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 61: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 62: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 63: fermata.v1.Event
-	(*Cluster)(nil),                 // 64: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 65: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 66: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 67: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 68: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 69: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 70: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 71: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 72: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 73: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 74: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 75: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 76: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 77: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 78: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 79: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 80: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 81: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 82: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 83: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 84: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 85: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 86: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 87: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 88: fermata.v1.GuestSpec
-	(*Topology)(nil),                // 89: fermata.v1.Topology
-	(*User)(nil),                    // 90: fermata.v1.User
-	(*GuestHooks)(nil),              // 91: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 92: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 93: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 94: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 95: fermata.v1.Peer
-	(*PeerCard)(nil),                // 96: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 97: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 98: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 99: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 100: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 101: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 102: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 103: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 104: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 105: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 106: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 107: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 108: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 109: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 110: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 111: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 112: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 113: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 114: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 115: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 116: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 117: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 118: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 119: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 120: fermata.v1.FinishRoundReply
-	nil,                             // 121: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 122: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 123: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 124: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 125: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*ScreenshotRequest)(nil),       // 60: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 61: fermata.v1.ScreenshotReply
+	(*TraceRequest)(nil),            // 62: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 63: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 64: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 65: fermata.v1.Event
+	(*Cluster)(nil),                 // 66: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 67: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 68: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 69: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 70: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 71: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 72: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 73: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 74: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 75: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 76: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 77: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 78: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 79: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 80: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 81: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 82: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 83: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 84: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 85: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 86: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 87: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 88: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 89: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 90: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 91: fermata.v1.CloudInit
+	(*Topology)(nil),                // 92: fermata.v1.Topology
+	(*User)(nil),                    // 93: fermata.v1.User
+	(*GuestHooks)(nil),              // 94: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 95: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 96: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 97: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 98: fermata.v1.Peer
+	(*PeerCard)(nil),                // 99: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 100: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 101: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 102: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 103: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 104: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 105: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 106: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 107: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 108: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 109: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 110: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 111: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 112: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 113: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 114: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 115: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 116: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 117: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 118: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 119: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 120: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 121: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 122: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 123: fermata.v1.FinishRoundReply
+	nil,                             // 124: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 125: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 126: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 127: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 128: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	64,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	121, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	66,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	124, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
 	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
@@ -9908,188 +10149,193 @@ var file_fermata_proto_depIdxs = []int32{
 	1,   // 9: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	67,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	122, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	69,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	125, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	123, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	126, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 16: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
-	74,  // 17: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	76,  // 17: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	47,  // 18: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
 	52,  // 19: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
 	53,  // 20: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	4,   // 21: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
 	53,  // 22: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	62,  // 23: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	64,  // 24: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	67,  // 25: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	70,  // 26: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	72,  // 27: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	64,  // 23: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	66,  // 24: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	69,  // 25: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	72,  // 26: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	74,  // 27: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
 	46,  // 28: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	5,   // 29: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	65,  // 30: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	82,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	65,  // 32: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	67,  // 30: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	84,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	67,  // 32: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	26,  // 33: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	5,   // 34: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
 	29,  // 35: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
 	9,   // 36: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
 	6,   // 37: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	66,  // 38: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	68,  // 38: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	7,   // 39: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	124, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	68,  // 41: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	127, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	70,  // 41: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	2,   // 42: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	69,  // 43: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	71,  // 44: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	69,  // 45: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	73,  // 46: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	65,  // 47: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	82,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	75,  // 49: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	71,  // 43: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	73,  // 44: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	71,  // 45: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	75,  // 46: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	67,  // 47: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	84,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	77,  // 49: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	9,   // 50: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	125, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	76,  // 52: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	77,  // 53: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	128, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	78,  // 52: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	79,  // 53: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
 	8,   // 54: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
 	8,   // 55: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	80,  // 56: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	81,  // 57: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	78,  // 58: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	74,  // 59: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	86,  // 60: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	85,  // 61: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	85,  // 62: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	86,  // 63: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	93,  // 64: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	94,  // 65: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	92,  // 66: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	91,  // 67: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	82,  // 56: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	83,  // 57: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	80,  // 58: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	76,  // 59: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	88,  // 60: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	87,  // 61: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	87,  // 62: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	88,  // 63: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	96,  // 64: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	97,  // 65: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	95,  // 66: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	94,  // 67: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
 	9,   // 68: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	90,  // 69: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	89,  // 70: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	118, // 71: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	96,  // 72: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	86,  // 73: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	88,  // 74: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	95,  // 75: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	116, // 76: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	78,  // 77: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	79,  // 78: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 79: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 80: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	97,  // 81: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	101, // 82: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	86,  // 83: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	86,  // 84: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	65,  // 85: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	86,  // 86: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	86,  // 87: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	108, // 88: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 89: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 90: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	108, // 91: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	108, // 92: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	115, // 93: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	116, // 94: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	68,  // 95: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	118, // 96: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	92,  // 97: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	117, // 98: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	101, // 99: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	108, // 100: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 101: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 102: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 103: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 104: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 105: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 106: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 107: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 108: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 109: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 110: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 111: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 112: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 113: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 114: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 115: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 116: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 117: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	41,  // 118: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	43,  // 119: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	44,  // 120: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	45,  // 121: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	48,  // 122: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	50,  // 123: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	54,  // 124: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	56,  // 125: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	57,  // 126: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	58,  // 127: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	60,  // 128: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 129: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 130: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 131: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	83,  // 132: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	87,  // 133: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	98,  // 134: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	97,  // 135: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	102, // 136: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	104, // 137: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	106, // 138: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	58,  // 139: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	60,  // 140: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	109, // 141: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	111, // 142: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	113, // 143: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	119, // 144: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	64,  // 145: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 146: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	64,  // 147: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	63,  // 148: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	63,  // 149: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 150: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	64,  // 151: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	64,  // 152: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	63,  // 153: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	53,  // 154: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 155: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 156: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	67,  // 157: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	63,  // 158: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 159: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	63,  // 160: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	63,  // 161: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	42,  // 162: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	74,  // 163: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	74,  // 164: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	63,  // 165: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	49,  // 166: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	51,  // 167: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	55,  // 168: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	53,  // 169: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	53,  // 170: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	59,  // 171: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	61,  // 172: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	63,  // 173: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 174: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 175: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	84,  // 176: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	74,  // 177: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	99,  // 178: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	100, // 179: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	103, // 180: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	105, // 181: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	107, // 182: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	59,  // 183: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	61,  // 184: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	110, // 185: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	112, // 186: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	114, // 187: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	120, // 188: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	145, // [145:189] is the sub-list for method output_type
-	101, // [101:145] is the sub-list for method input_type
-	101, // [101:101] is the sub-list for extension type_name
-	101, // [101:101] is the sub-list for extension extendee
-	0,   // [0:101] is the sub-list for field type_name
+	93,  // 69: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	92,  // 70: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	91,  // 71: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	121, // 72: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	99,  // 73: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	88,  // 74: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	90,  // 75: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	98,  // 76: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	119, // 77: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	80,  // 78: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	81,  // 79: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 80: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 81: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	100, // 82: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	104, // 83: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	88,  // 84: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	88,  // 85: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	67,  // 86: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	88,  // 87: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	88,  // 88: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	111, // 89: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	3,   // 90: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	2,   // 91: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	111, // 92: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	111, // 93: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	118, // 94: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	119, // 95: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	70,  // 96: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	121, // 97: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	95,  // 98: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	120, // 99: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	104, // 100: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	111, // 101: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	15,  // 102: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	16,  // 103: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	18,  // 104: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	19,  // 105: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	20,  // 106: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	21,  // 107: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	23,  // 108: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	27,  // 109: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	30,  // 110: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	30,  // 111: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	31,  // 112: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	33,  // 113: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	35,  // 114: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	36,  // 115: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	37,  // 116: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	39,  // 117: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	40,  // 118: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	41,  // 119: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	43,  // 120: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	44,  // 121: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	45,  // 122: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	48,  // 123: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	50,  // 124: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	54,  // 125: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	56,  // 126: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	57,  // 127: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	58,  // 128: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	60,  // 129: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	62,  // 130: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	10,  // 131: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	11,  // 132: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	13,  // 133: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	85,  // 134: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	89,  // 135: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	101, // 136: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	100, // 137: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	105, // 138: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	107, // 139: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	109, // 140: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	58,  // 141: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	60,  // 142: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	62,  // 143: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	112, // 144: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	114, // 145: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	116, // 146: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	122, // 147: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	66,  // 148: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	17,  // 149: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	66,  // 150: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	65,  // 151: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	65,  // 152: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	22,  // 153: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	66,  // 154: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	66,  // 155: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	65,  // 156: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	53,  // 157: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	32,  // 158: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	34,  // 159: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	69,  // 160: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	65,  // 161: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	38,  // 162: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	65,  // 163: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	65,  // 164: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	42,  // 165: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	76,  // 166: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	76,  // 167: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	65,  // 168: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	49,  // 169: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	51,  // 170: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	55,  // 171: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	53,  // 172: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	53,  // 173: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	59,  // 174: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	61,  // 175: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	63,  // 176: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	65,  // 177: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	12,  // 178: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	14,  // 179: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	86,  // 180: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	76,  // 181: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	102, // 182: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	103, // 183: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	106, // 184: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	108, // 185: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	110, // 186: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	59,  // 187: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	61,  // 188: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	63,  // 189: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	113, // 190: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	115, // 191: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	117, // 192: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	123, // 193: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	148, // [148:194] is the sub-list for method output_type
+	102, // [102:148] is the sub-list for method input_type
+	102, // [102:102] is the sub-list for extension type_name
+	102, // [102:102] is the sub-list for extension extendee
+	0,   // [0:102] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -10098,7 +10344,7 @@ func file_fermata_proto_init() {
 		return
 	}
 	file_fermata_proto_msgTypes[21].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[54].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[56].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -10111,7 +10357,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   117,
+			NumMessages:   120,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

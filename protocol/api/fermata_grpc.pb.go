@@ -53,6 +53,7 @@ const (
 	Operator_GetOperation_FullMethodName     = "/fermata.v1.Operator/GetOperation"
 	Operator_CancelOperation_FullMethodName  = "/fermata.v1.Operator/CancelOperation"
 	Operator_Console_FullMethodName          = "/fermata.v1.Operator/Console"
+	Operator_Screenshot_FullMethodName       = "/fermata.v1.Operator/Screenshot"
 	Operator_Trace_FullMethodName            = "/fermata.v1.Operator/Trace"
 	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
@@ -117,6 +118,8 @@ type OperatorClient interface {
 	CancelOperation(ctx context.Context, in *CancelOperationRequest, opts ...grpc.CallOption) (*Operation, error)
 	// Console streams the output of a guest on its serial console.
 	Console(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error)
+	// Screenshot returns what the display of a guest shows.
+	Screenshot(ctx context.Context, in *ScreenshotRequest, opts ...grpc.CallOption) (*ScreenshotReply, error)
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
@@ -489,6 +492,16 @@ func (c *operatorClient) Console(ctx context.Context, in *ConsoleRequest, opts .
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_ConsoleClient = grpc.ServerStreamingClient[ConsoleChunk]
 
+func (c *operatorClient) Screenshot(ctx context.Context, in *ScreenshotRequest, opts ...grpc.CallOption) (*ScreenshotReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScreenshotReply)
+	err := c.cc.Invoke(ctx, Operator_Screenshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_Trace_FullMethodName, cOpts...)
@@ -605,6 +618,8 @@ type OperatorServer interface {
 	CancelOperation(context.Context, *CancelOperationRequest) (*Operation, error)
 	// Console streams the output of a guest on its serial console.
 	Console(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error
+	// Screenshot returns what the display of a guest shows.
+	Screenshot(context.Context, *ScreenshotRequest) (*ScreenshotReply, error)
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
@@ -706,6 +721,9 @@ func (UnimplementedOperatorServer) CancelOperation(context.Context, *CancelOpera
 }
 func (UnimplementedOperatorServer) Console(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error {
 	return status.Error(codes.Unimplemented, "method Console not implemented")
+}
+func (UnimplementedOperatorServer) Screenshot(context.Context, *ScreenshotRequest) (*ScreenshotReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Screenshot not implemented")
 }
 func (UnimplementedOperatorServer) Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error {
 	return status.Error(codes.Unimplemented, "method Trace not implemented")
@@ -1163,6 +1181,24 @@ func _Operator_Console_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_ConsoleServer = grpc.ServerStreamingServer[ConsoleChunk]
 
+func _Operator_Screenshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ScreenshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).Screenshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_Screenshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).Screenshot(ctx, req.(*ScreenshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operator_Trace_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(TraceRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1299,6 +1335,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CancelOperation",
 			Handler:    _Operator_CancelOperation_Handler,
+		},
+		{
+			MethodName: "Screenshot",
+			Handler:    _Operator_Screenshot_Handler,
 		},
 		{
 			MethodName: "EndAttempt",
@@ -1483,6 +1523,7 @@ const (
 	Node_ReleaseGuests_FullMethodName = "/fermata.v1.Node/ReleaseGuests"
 	Node_DestroyGuests_FullMethodName = "/fermata.v1.Node/DestroyGuests"
 	Node_ReadConsole_FullMethodName   = "/fermata.v1.Node/ReadConsole"
+	Node_ReadScreen_FullMethodName    = "/fermata.v1.Node/ReadScreen"
 	Node_TraceFrames_FullMethodName   = "/fermata.v1.Node/TraceFrames"
 	Node_PrepareRound_FullMethodName  = "/fermata.v1.Node/PrepareRound"
 	Node_CutRound_FullMethodName      = "/fermata.v1.Node/CutRound"
@@ -1509,6 +1550,7 @@ type NodeClient interface {
 	// DestroyGuests ends guests and removes their files from the node.
 	DestroyGuests(ctx context.Context, in *DestroyGuestsRequest, opts ...grpc.CallOption) (*DestroyGuestsReply, error)
 	ReadConsole(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error)
+	ReadScreen(ctx context.Context, in *ScreenshotRequest, opts ...grpc.CallOption) (*ScreenshotReply, error)
 	// TraceFrames is like Trace, but only for guests on this node.
 	TraceFrames(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
 	// PrepareRound returns when the node's guests can be cut.
@@ -1626,6 +1668,16 @@ func (c *nodeClient) ReadConsole(ctx context.Context, in *ConsoleRequest, opts .
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_ReadConsoleClient = grpc.ServerStreamingClient[ConsoleChunk]
 
+func (c *nodeClient) ReadScreen(ctx context.Context, in *ScreenshotRequest, opts ...grpc.CallOption) (*ScreenshotReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScreenshotReply)
+	err := c.cc.Invoke(ctx, Node_ReadScreen_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) TraceFrames(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[3], Node_TraceFrames_FullMethodName, cOpts...)
@@ -1713,6 +1765,7 @@ type NodeServer interface {
 	// DestroyGuests ends guests and removes their files from the node.
 	DestroyGuests(context.Context, *DestroyGuestsRequest) (*DestroyGuestsReply, error)
 	ReadConsole(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error
+	ReadScreen(context.Context, *ScreenshotRequest) (*ScreenshotReply, error)
 	// TraceFrames is like Trace, but only for guests on this node.
 	TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
 	// PrepareRound returns when the node's guests can be cut.
@@ -1753,6 +1806,9 @@ func (UnimplementedNodeServer) DestroyGuests(context.Context, *DestroyGuestsRequ
 }
 func (UnimplementedNodeServer) ReadConsole(*ConsoleRequest, grpc.ServerStreamingServer[ConsoleChunk]) error {
 	return status.Error(codes.Unimplemented, "method ReadConsole not implemented")
+}
+func (UnimplementedNodeServer) ReadScreen(context.Context, *ScreenshotRequest) (*ScreenshotReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadScreen not implemented")
 }
 func (UnimplementedNodeServer) TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error {
 	return status.Error(codes.Unimplemented, "method TraceFrames not implemented")
@@ -1895,6 +1951,24 @@ func _Node_ReadConsole_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_ReadConsoleServer = grpc.ServerStreamingServer[ConsoleChunk]
 
+func _Node_ReadScreen_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ScreenshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ReadScreen(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ReadScreen_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ReadScreen(ctx, req.(*ScreenshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_TraceFrames_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(TraceRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1993,6 +2067,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DestroyGuests",
 			Handler:    _Node_DestroyGuests_Handler,
+		},
+		{
+			MethodName: "ReadScreen",
+			Handler:    _Node_ReadScreen_Handler,
 		},
 		{
 			MethodName: "PrepareRound",
