@@ -42,6 +42,8 @@ func probe(tier Tier) error {
 		return inPath("libvirtd", "virsh")
 	case Tools:
 		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
+	case SSH:
+		return inPath("ssh", "scp", "sshd", "rsync")
 	case Site:
 		return inPath("mmdebstrap", "rpm", "make", "cc")
 	case Cgroup:
