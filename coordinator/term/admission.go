@@ -187,19 +187,21 @@ func (a *admission) admit(ctx context.Context, w Work, take func(mine *admitted)
 
 // await waits until other has ended, if it serves the same request, gives way or is ending.
 func (w Work) await(ctx context.Context, other *admitted, busy func(other *admitted) error) error {
+	var patience time.Duration // 0: no limit
 	switch {
 	case w.ID != "" && w.ID == other.ID:
 	case w.GiveWay == nil && other.GiveWay != nil:
 		other.GiveWay(fault.New(fault.Busy, "%s gave way to an operator's command: %s", other.Text, w.Text))
-		patient, cancel := context.WithTimeoutCause(ctx, givingWay, errPatience)
-		defer cancel()
-		ctx = patient
+		patience = givingWay
 	case w.GiveWay == nil && other.ending.Load():
-		patient, cancel := context.WithTimeoutCause(ctx, lastSteps, errPatience)
-		defer cancel()
-		ctx = patient
+		patience = lastSteps
 	default:
 		return busy(other)
+	}
+	if patience > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, patience, errPatience)
+		defer cancel()
 	}
 	select {
 	case <-other.ended:
