@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"strings"
 
 	"google.golang.org/grpc"
 
@@ -34,9 +33,6 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 			checked = checked || u.GetChecked()
 			progress(&api.Event{Step: StepCheck, Node: n.Name, DoneBytes: u.GetDoneBytes(), TotalBytes: u.GetTotalBytes()})
 		})
-		if err != nil && strings.Contains(err.Error(), "unknown method CheckGuests") { // gRPC's answer has no class
-			return fault.New(fault.Invalid, "its agent is too old for this coordinator; upgrade all agents together")
-		}
 		if err == nil && !checked {
 			return fault.New(fault.Internal, "the node ended the check without an answer")
 		}

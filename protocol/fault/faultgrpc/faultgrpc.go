@@ -116,6 +116,10 @@ func from(err error, explain func(broken error) error) error {
 		return fault.Wrap(fault.Unknown, context.DeadlineExceeded, "no answer")
 	case codes.Unavailable:
 		return explain(fault.New(classOfBare(st), "%s", plain(st.Message())))
+	case codes.Unimplemented:
+		if old := tooOld(st.Message()); old != nil {
+			return old
+		}
 	}
 	return fault.New(classOfBare(st), "%s", st.Message())
 }
