@@ -6,6 +6,7 @@ const (
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
+	FeatureLazyMemory     = "lazy-memory"     // memory, in_place and share_memory of CreateGuestsRequest
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
@@ -23,3 +24,11 @@ func Features() []string {
 
 // ModePoweredOff is GuestReport.Mode of a guest that had powered off before the checkpoint.
 const ModePoweredOff = "powered-off"
+
+// The values of GuestLoad.Way.
+const (
+	WayEager   = "eager"
+	WayLazy    = "lazy"
+	WayShared  = "shared"
+	WayInPlace = "in-place"
+)
