@@ -78,6 +78,60 @@ func (DiskLoading) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{0}
 }
 
+// MemoryLoading says when a node loads the memory of a restored guest.
+type MemoryLoading int32
+
+const (
+	// An operator gets AUTO, and the answer when all memory has arrived and is verified. A node takes it for EAGER.
+	MemoryLoading_MEMORY_LOADING_UNSPECIFIED MemoryLoading = 0
+	MemoryLoading_MEMORY_LOADING_AUTO        MemoryLoading = 1 // while the guest runs, where that is possible and has no lasting cost
+	MemoryLoading_MEMORY_LOADING_LAZY        MemoryLoading = 2 // while the guest runs; refused where that is not possible
+	MemoryLoading_MEMORY_LOADING_EAGER       MemoryLoading = 3 // before the guest runs, into a new QEMU
+)
+
+// Enum value maps for MemoryLoading.
+var (
+	MemoryLoading_name = map[int32]string{
+		0: "MEMORY_LOADING_UNSPECIFIED",
+		1: "MEMORY_LOADING_AUTO",
+		2: "MEMORY_LOADING_LAZY",
+		3: "MEMORY_LOADING_EAGER",
+	}
+	MemoryLoading_value = map[string]int32{
+		"MEMORY_LOADING_UNSPECIFIED": 0,
+		"MEMORY_LOADING_AUTO":        1,
+		"MEMORY_LOADING_LAZY":        2,
+		"MEMORY_LOADING_EAGER":       3,
+	}
+)
+
+func (x MemoryLoading) Enum() *MemoryLoading {
+	p := new(MemoryLoading)
+	*p = x
+	return p
+}
+
+func (x MemoryLoading) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (MemoryLoading) Descriptor() protoreflect.EnumDescriptor {
+	return file_fermata_proto_enumTypes[1].Descriptor()
+}
+
+func (MemoryLoading) Type() protoreflect.EnumType {
+	return &file_fermata_proto_enumTypes[1]
+}
+
+func (x MemoryLoading) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use MemoryLoading.Descriptor instead.
+func (MemoryLoading) EnumDescriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
 // Fencing says what a node does to the guests of a cluster when its lease has expired.
 type Fencing int32
 
@@ -112,11 +166,11 @@ func (x Fencing) String() string {
 }
 
 func (Fencing) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[1].Descriptor()
+	return file_fermata_proto_enumTypes[2].Descriptor()
 }
 
 func (Fencing) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[1]
+	return &file_fermata_proto_enumTypes[2]
 }
 
 func (x Fencing) Number() protoreflect.EnumNumber {
@@ -125,7 +179,7 @@ func (x Fencing) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Fencing.Descriptor instead.
 func (Fencing) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{2}
 }
 
 // Cut selects how the cuts of all guests become one consistent cut.
@@ -159,11 +213,11 @@ func (x Cut) String() string {
 }
 
 func (Cut) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[2].Descriptor()
+	return file_fermata_proto_enumTypes[3].Descriptor()
 }
 
 func (Cut) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[2]
+	return &file_fermata_proto_enumTypes[3]
 }
 
 func (x Cut) Number() protoreflect.EnumNumber {
@@ -172,7 +226,7 @@ func (x Cut) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cut.Descriptor instead.
 func (Cut) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{3}
 }
 
 // CaptureMode selects how the memory of a guest is captured.
@@ -209,11 +263,11 @@ func (x CaptureMode) String() string {
 }
 
 func (CaptureMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[3].Descriptor()
+	return file_fermata_proto_enumTypes[4].Descriptor()
 }
 
 func (CaptureMode) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[3]
+	return &file_fermata_proto_enumTypes[4]
 }
 
 func (x CaptureMode) Number() protoreflect.EnumNumber {
@@ -222,7 +276,7 @@ func (x CaptureMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CaptureMode.Descriptor instead.
 func (CaptureMode) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{4}
 }
 
 type OperationState int32
@@ -264,11 +318,11 @@ func (x OperationState) String() string {
 }
 
 func (OperationState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[4].Descriptor()
+	return file_fermata_proto_enumTypes[5].Descriptor()
 }
 
 func (OperationState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[4]
+	return &file_fermata_proto_enumTypes[5]
 }
 
 func (x OperationState) Number() protoreflect.EnumNumber {
@@ -277,7 +331,7 @@ func (x OperationState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OperationState.Descriptor instead.
 func (OperationState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{5}
 }
 
 type ClusterState int32
@@ -331,11 +385,11 @@ func (x ClusterState) String() string {
 }
 
 func (ClusterState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[5].Descriptor()
+	return file_fermata_proto_enumTypes[6].Descriptor()
 }
 
 func (ClusterState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[5]
+	return &file_fermata_proto_enumTypes[6]
 }
 
 func (x ClusterState) Number() protoreflect.EnumNumber {
@@ -344,7 +398,7 @@ func (x ClusterState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClusterState.Descriptor instead.
 func (ClusterState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{6}
 }
 
 type GuestState int32
@@ -389,11 +443,11 @@ func (x GuestState) String() string {
 }
 
 func (GuestState) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[6].Descriptor()
+	return file_fermata_proto_enumTypes[7].Descriptor()
 }
 
 func (GuestState) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[6]
+	return &file_fermata_proto_enumTypes[7]
 }
 
 func (x GuestState) Number() protoreflect.EnumNumber {
@@ -402,7 +456,7 @@ func (x GuestState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GuestState.Descriptor instead.
 func (GuestState) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 // GuestEnding says how a guest has ended by itself, or has stopped for good.
@@ -442,11 +496,11 @@ func (x GuestEnding) String() string {
 }
 
 func (GuestEnding) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[7].Descriptor()
+	return file_fermata_proto_enumTypes[8].Descriptor()
 }
 
 func (GuestEnding) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[7]
+	return &file_fermata_proto_enumTypes[8]
 }
 
 func (x GuestEnding) Number() protoreflect.EnumNumber {
@@ -455,7 +509,7 @@ func (x GuestEnding) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use GuestEnding.Descriptor instead.
 func (GuestEnding) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 // Outside says what happens to frames that guests send out of their cluster.
@@ -495,11 +549,11 @@ func (x Outside) String() string {
 }
 
 func (Outside) Descriptor() protoreflect.EnumDescriptor {
-	return file_fermata_proto_enumTypes[8].Descriptor()
+	return file_fermata_proto_enumTypes[9].Descriptor()
 }
 
 func (Outside) Type() protoreflect.EnumType {
-	return &file_fermata_proto_enumTypes[8]
+	return &file_fermata_proto_enumTypes[9]
 }
 
 func (x Outside) Number() protoreflect.EnumNumber {
@@ -508,7 +562,7 @@ func (x Outside) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outside.Descriptor instead.
 func (Outside) EnumDescriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 // Job is one attempt of a batch job: the time from its launch until it ends or is requeued.
@@ -1090,6 +1144,229 @@ func (x *StartClusterRequest) GetRequestId() string {
 	return ""
 }
 
+// MemoryArrival describes memory that is restored while its guest runs.
+type MemoryArrival struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MissingBytes  uint64                 `protobuf:"varint,1,opt,name=missing_bytes,json=missingBytes,proto3" json:"missing_bytes,omitempty"`    // 0 only if the guest does not depend on the repository any more
+	Faults        uint64                 `protobuf:"varint,2,opt,name=faults,proto3" json:"faults,omitempty"`                                    // how often the guest has waited for data
+	DemandedBytes uint64                 `protobuf:"varint,3,opt,name=demanded_bytes,json=demandedBytes,proto3" json:"demanded_bytes,omitempty"` // data that was loaded because the guest waited for it
+	LoadedBytes   uint64                 `protobuf:"varint,4,opt,name=loaded_bytes,json=loadedBytes,proto3" json:"loaded_bytes,omitempty"`       // all data that was loaded, without pages of zeros
+	LongestWaitUs uint64                 `protobuf:"varint,5,opt,name=longest_wait_us,json=longestWaitUs,proto3" json:"longest_wait_us,omitempty"`
+	Waiting       bool                   `protobuf:"varint,6,opt,name=waiting,proto3" json:"waiting,omitempty"` // the guest waits for data that does not arrive; GuestStatus.reason says why
+	Damaged       bool                   `protobuf:"varint,7,opt,name=damaged,proto3" json:"damaged,omitempty"` // a part of the image is damaged
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MemoryArrival) Reset() {
+	*x = MemoryArrival{}
+	mi := &file_fermata_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemoryArrival) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemoryArrival) ProtoMessage() {}
+
+func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
+func (*MemoryArrival) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *MemoryArrival) GetMissingBytes() uint64 {
+	if x != nil {
+		return x.MissingBytes
+	}
+	return 0
+}
+
+func (x *MemoryArrival) GetFaults() uint64 {
+	if x != nil {
+		return x.Faults
+	}
+	return 0
+}
+
+func (x *MemoryArrival) GetDemandedBytes() uint64 {
+	if x != nil {
+		return x.DemandedBytes
+	}
+	return 0
+}
+
+func (x *MemoryArrival) GetLoadedBytes() uint64 {
+	if x != nil {
+		return x.LoadedBytes
+	}
+	return 0
+}
+
+func (x *MemoryArrival) GetLongestWaitUs() uint64 {
+	if x != nil {
+		return x.LongestWaitUs
+	}
+	return 0
+}
+
+func (x *MemoryArrival) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
+func (x *MemoryArrival) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+// GuestLoad says how a guest was restored.
+type GuestLoad struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
+	Way           string                 `protobuf:"bytes,2,opt,name=way,proto3" json:"way,omitempty"`                                          // eager, lazy, shared (lazy, and copy-on-write) or in-place
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                    // why no faster way was possible
+	PutBackBytes  uint64                 `protobuf:"varint,4,opt,name=put_back_bytes,json=putBackBytes,proto3" json:"put_back_bytes,omitempty"` // in place: memory and disks that had changed
+	Memory        *MemoryArrival         `protobuf:"bytes,5,opt,name=memory,proto3" json:"memory,omitempty"`                                    // lazy or shared; only in a RestartReport with resident_us
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GuestLoad) Reset() {
+	*x = GuestLoad{}
+	mi := &file_fermata_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GuestLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GuestLoad) ProtoMessage() {}
+
+func (x *GuestLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
+func (*GuestLoad) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *GuestLoad) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *GuestLoad) GetWay() string {
+	if x != nil {
+		return x.Way
+	}
+	return ""
+}
+
+func (x *GuestLoad) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *GuestLoad) GetPutBackBytes() uint64 {
+	if x != nil {
+		return x.PutBackBytes
+	}
+	return 0
+}
+
+func (x *GuestLoad) GetMemory() *MemoryArrival {
+	if x != nil {
+		return x.Memory
+	}
+	return nil
+}
+
+// StepTime is the duration of a step.
+type StepTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          string                 `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
+	Us            uint64                 `protobuf:"varint,2,opt,name=us,proto3" json:"us,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepTime) Reset() {
+	*x = StepTime{}
+	mi := &file_fermata_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepTime) ProtoMessage() {}
+
+func (x *StepTime) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
+func (*StepTime) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *StepTime) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *StepTime) GetUs() uint64 {
+	if x != nil {
+		return x.Us
+	}
+	return 0
+}
+
 type StopClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1100,7 +1377,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1389,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1402,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -1151,7 +1428,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1440,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1453,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -1194,7 +1471,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1483,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1496,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 type SetScheduleRequest struct {
@@ -1232,7 +1509,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1521,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1534,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -1287,7 +1564,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1576,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1589,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -1350,7 +1627,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1639,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1652,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -1430,7 +1707,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1719,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1732,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -1524,7 +1801,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1813,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1826,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -1582,7 +1859,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1871,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1884,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -1668,7 +1945,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1957,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1970,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -1775,7 +2052,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +2064,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +2077,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -1875,7 +2152,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +2164,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +2177,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -1918,7 +2195,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2207,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2220,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 type ListCheckpointsRequest struct {
@@ -1955,7 +2232,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2244,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2257,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -1999,7 +2276,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2011,7 +2288,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2301,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -2043,7 +2320,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2332,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2345,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -2087,7 +2364,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2099,7 +2376,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2112,7 +2389,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -2131,7 +2408,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2143,7 +2420,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2156,7 +2433,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -2175,7 +2452,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2464,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2477,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -2222,13 +2499,14 @@ type RestartRequest struct {
 	Disks         DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
 	ReadData      bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`    // the nodes read all data during their check, which also fills their page caches
 	RequestId     string                 `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // see StartClusterRequest; a dry run ignores it
+	Memory        MemoryLoading          `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2518,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2531,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -2326,23 +2604,32 @@ func (x *RestartRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *RestartRequest) GetMemory() MemoryLoading {
+	if x != nil {
+		return x.Memory
+	}
+	return MemoryLoading_MEMORY_LOADING_UNSPECIFIED
+}
+
 type BranchRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	CheckpointId string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // CLUSTER@EPOCH
 	Name         string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`                                     // of the new cluster
 	// As in RestartRequest:
-	On            map[string]string `protobuf:"bytes,3,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Nodes         []string          `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	StepClock     bool              `protobuf:"varint,5,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`
-	Disks         DiskLoading       `protobuf:"varint,6,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
-	RequestId     string            `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	On             map[string]string `protobuf:"bytes,3,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Nodes          []string          `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	StepClock      bool              `protobuf:"varint,5,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`
+	Disks          DiskLoading       `protobuf:"varint,6,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	RequestId      string            `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	Memory         MemoryLoading     `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
+	SameRandomness bool              `protobuf:"varint,31,opt,name=same_randomness,json=sameRandomness,proto3" json:"same_randomness,omitempty"` // the guests are not told that they are copies
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2641,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2654,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -2419,6 +2706,20 @@ func (x *BranchRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *BranchRequest) GetMemory() MemoryLoading {
+	if x != nil {
+		return x.Memory
+	}
+	return MemoryLoading_MEMORY_LOADING_UNSPECIFIED
+}
+
+func (x *BranchRequest) GetSameRandomness() bool {
+	if x != nil {
+		return x.SameRandomness
+	}
+	return false
+}
+
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2427,7 +2728,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2439,7 +2740,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2452,7 +2753,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 type ListNodesReply struct {
@@ -2464,7 +2765,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2476,7 +2777,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2489,7 +2790,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -2508,7 +2809,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2821,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2834,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -2554,7 +2855,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2867,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2880,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -2613,7 +2914,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2926,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2638,7 +2939,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -2665,7 +2966,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2677,7 +2978,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2690,7 +2991,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -2718,7 +3019,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +3031,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +3044,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -2776,7 +3077,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2788,7 +3089,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,7 +3102,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -2819,7 +3120,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2831,7 +3132,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2844,7 +3145,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 type ReadHistoryRequest struct {
@@ -2859,7 +3160,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3172,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3185,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -2925,7 +3226,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3238,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3251,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -2984,7 +3285,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3297,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3310,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -3088,7 +3389,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3100,7 +3401,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3414,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Operation) GetId() string {
@@ -3203,7 +3504,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3516,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3529,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3254,7 +3555,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3266,7 +3567,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3279,7 +3580,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3299,7 +3600,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3612,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3625,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -3350,7 +3651,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +3663,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +3676,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -3397,7 +3698,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3710,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3723,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -3463,7 +3764,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3776,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3789,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3515,7 +3816,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3828,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3841,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -3566,7 +3867,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3578,7 +3879,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3591,7 +3892,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -3599,6 +3900,206 @@ func (x *ScreenshotReply) GetPng() []byte {
 		return x.Png
 	}
 	return nil
+}
+
+// AttachRequest has a target if it is the first of its call, and otherwise data. The guest reads the end of its
+// input when the caller closes its side of the call.
+type AttachRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        *AttachTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachRequest) Reset() {
+	*x = AttachRequest{}
+	mi := &file_fermata_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachRequest) ProtoMessage() {}
+
+func (x *AttachRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
+func (*AttachRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *AttachRequest) GetTarget() *AttachTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *AttachRequest) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+// AttachTarget has a port or console, or neither if the caller only wants the keys.
+type AttachTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
+	Port          uint32                 `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Console       bool                   `protobuf:"varint,4,opt,name=console,proto3" json:"console,omitempty"`
+	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`   // the first reply has the keys for logging in
+	Epoch         uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"` // in which the guest's incarnation began; only the coordinator sets it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachTarget) Reset() {
+	*x = AttachTarget{}
+	mi := &file_fermata_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachTarget) ProtoMessage() {}
+
+func (x *AttachTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
+func (*AttachTarget) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *AttachTarget) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *AttachTarget) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *AttachTarget) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *AttachTarget) GetConsole() bool {
+	if x != nil {
+		return x.Console
+	}
+	return false
+}
+
+func (x *AttachTarget) GetKeys() bool {
+	if x != nil {
+		return x.Keys
+	}
+	return false
+}
+
+func (x *AttachTarget) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+// AttachReply says that the connection is made if it is the first of its call. Later ones have data or end.
+type AttachReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []byte                 `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"` // see protocol/login
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
+	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`  // the guest sends no more, but may still read
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachReply) Reset() {
+	*x = AttachReply{}
+	mi := &file_fermata_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachReply) ProtoMessage() {}
+
+func (x *AttachReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
+func (*AttachReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *AttachReply) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *AttachReply) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *AttachReply) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
 }
 
 type TraceRequest struct {
@@ -3611,7 +4112,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +4124,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +4137,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -3664,7 +4165,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +4177,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +4190,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -3728,7 +4229,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3740,7 +4241,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3753,7 +4254,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -3830,7 +4331,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3842,7 +4343,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3855,7 +4356,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Event) GetStep() string {
@@ -4009,7 +4510,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4021,7 +4522,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4034,7 +4535,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Cluster) GetName() string {
@@ -4152,13 +4653,14 @@ type GuestStatus struct {
 	DiskMissingBytes uint64                 `protobuf:"varint,13,opt,name=disk_missing_bytes,json=diskMissingBytes,proto3" json:"disk_missing_bytes,omitempty"` // data of lazy disks that the node has not copied yet
 	Ending           GuestEnding            `protobuf:"varint,14,opt,name=ending,proto3,enum=fermata.v1.GuestEnding" json:"ending,omitempty"`
 	PinnedCpus       []uint32               `protobuf:"varint,15,rep,packed,name=pinned_cpus,json=pinnedCpus,proto3" json:"pinned_cpus,omitempty"` // processor of the node for each vCPU; empty: the guest is not pinned
+	Memory           *MemoryArrival         `protobuf:"bytes,30,opt,name=memory,proto3" json:"memory,omitempty"`                                   // set if its memory was restored lazily
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4672,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4685,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -4291,6 +4793,13 @@ func (x *GuestStatus) GetPinnedCpus() []uint32 {
 	return nil
 }
 
+func (x *GuestStatus) GetMemory() *MemoryArrival {
+	if x != nil {
+		return x.Memory
+	}
+	return nil
+}
+
 type NICStatus struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -4312,7 +4821,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4324,7 +4833,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4337,7 +4846,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NICStatus) GetName() string {
@@ -4476,7 +4985,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4488,7 +4997,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4501,7 +5010,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -4753,7 +5262,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4765,7 +5274,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4778,7 +5287,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GuestReport) GetName() string {
@@ -5083,7 +5592,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5604,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5108,7 +5617,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DiskReport) GetName() string {
@@ -5168,17 +5677,20 @@ type RestartReport struct {
 	NotEnded []string `protobuf:"bytes,9,rep,name=not_ended,json=notEnded,proto3" json:"not_ended,omitempty"`
 	// Checkpoints of earlier versions contain a guest's RAM, but not the firmware, ROMs and other
 	// memory blocks of its machine.
-	FirmwareReplaced []string `protobuf:"bytes,10,rep,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // guests that got the firmware of their nodes instead, each with the blocks
-	MemoryMissing    []string `protobuf:"bytes,11,rep,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // guests that may not survive a reboot, each with the blocks and what to do
-	Warnings         []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`                                         // problems that did not stop the restart
-	LostWorkMs       uint64   `protobuf:"varint,13,opt,name=lost_work_ms,json=lostWorkMs,proto3" json:"lost_work_ms,omitempty"`                // of an automatic recovery: how long the guests had run beyond the checkpoint
+	FirmwareReplaced []string     `protobuf:"bytes,10,rep,name=firmware_replaced,json=firmwareReplaced,proto3" json:"firmware_replaced,omitempty"` // guests that got the firmware of their nodes instead, each with the blocks
+	MemoryMissing    []string     `protobuf:"bytes,11,rep,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // guests that may not survive a reboot, each with the blocks and what to do
+	Warnings         []string     `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"`                                         // problems that did not stop the restart
+	LostWorkMs       uint64       `protobuf:"varint,13,opt,name=lost_work_ms,json=lostWorkMs,proto3" json:"lost_work_ms,omitempty"`                // of an automatic recovery: how long the guests had run beyond the checkpoint
+	Steps            []*StepTime  `protobuf:"bytes,30,rep,name=steps,proto3" json:"steps,omitempty"`                                               // what restart_us consists of, in order
+	ResidentUs       uint64       `protobuf:"varint,31,opt,name=resident_us,json=residentUs,proto3" json:"resident_us,omitempty"`                  // from the request until all memory was on the nodes; 0: that was not awaited
+	Loads            []*GuestLoad `protobuf:"bytes,32,rep,name=loads,proto3" json:"loads,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5190,7 +5702,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5203,7 +5715,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -5297,6 +5809,27 @@ func (x *RestartReport) GetLostWorkMs() uint64 {
 	return 0
 }
 
+func (x *RestartReport) GetSteps() []*StepTime {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *RestartReport) GetResidentUs() uint64 {
+	if x != nil {
+		return x.ResidentUs
+	}
+	return 0
+}
+
+func (x *RestartReport) GetLoads() []*GuestLoad {
+	if x != nil {
+		return x.Loads
+	}
+	return nil
+}
+
 type Assignment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
@@ -5310,7 +5843,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5322,7 +5855,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5335,7 +5868,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -5389,7 +5922,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5934,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5947,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -5470,7 +6003,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5482,7 +6015,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5495,7 +6028,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Damage) GetObject() string {
@@ -5555,7 +6088,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5567,7 +6100,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5580,7 +6113,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -5778,7 +6311,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5790,7 +6323,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5803,7 +6336,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -5848,7 +6381,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5860,7 +6393,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5873,7 +6406,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Processor) GetAccel() string {
@@ -5923,7 +6456,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5935,7 +6468,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5948,7 +6481,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -5985,7 +6518,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5997,7 +6530,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6010,7 +6543,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -6057,7 +6590,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6069,7 +6602,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6082,7 +6615,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -6146,7 +6679,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6158,7 +6691,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6171,7 +6704,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -6207,7 +6740,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6219,7 +6752,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6232,7 +6765,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -6272,7 +6805,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6284,7 +6817,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6297,7 +6830,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -6368,7 +6901,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6380,7 +6913,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6393,7 +6926,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -6425,7 +6958,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6437,7 +6970,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6450,7 +6983,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -6487,7 +7020,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6499,7 +7032,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6512,7 +7045,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -6550,7 +7083,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +7095,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +7108,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -6600,7 +7133,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6612,7 +7145,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6625,7 +7158,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -6668,7 +7201,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6680,7 +7213,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6693,7 +7226,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -6898,7 +7431,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7443,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6923,7 +7456,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -6967,7 +7500,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6979,7 +7512,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6992,7 +7525,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -7035,7 +7568,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7047,7 +7580,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7060,7 +7593,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *User) GetUid() uint32 {
@@ -7098,7 +7631,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7110,7 +7643,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7123,7 +7656,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -7172,7 +7705,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7184,7 +7717,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7197,7 +7730,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -7249,7 +7782,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7261,7 +7794,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7274,7 +7807,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -7383,7 +7916,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7395,7 +7928,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7408,7 +7941,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NICSpec) GetName() string {
@@ -7460,7 +7993,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7472,7 +8005,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7485,7 +8018,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Peer) GetNode() string {
@@ -7520,7 +8053,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7532,7 +8065,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7545,7 +8078,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -7572,19 +8105,26 @@ type CreateGuestsRequest struct {
 	Peers  []*Peer      `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
 	// images contains one image for each guest, in the order of guests. If it is empty, the guests
 	// boot.
-	Images        []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
-	Packs         []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`        // packs that contain the images
-	Uplinks       []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`    // uplinks that this node opens
-	Gateways      []*Gateway    `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"` // of the networks on which this node has guests
-	Disks         DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
-	Fencing       Fencing       `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
+	Images   []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
+	Packs    []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`        // packs that contain the images
+	Uplinks  []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`    // uplinks that this node opens
+	Gateways []*Gateway    `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"` // of the networks on which this node has guests
+	Disks    DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	Fencing  Fencing       `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
+	// login_secret is the origin of the ssh keys of guests that boot; see protocol/login. It is equal on all nodes.
+	LoginSecret []byte        `protobuf:"bytes,19,opt,name=login_secret,json=loginSecret,proto3" json:"login_secret,omitempty"`
+	Memory      MemoryLoading `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
+	// in_place replaces the guests that an earlier incarnation has on the node, so that no DestroyGuests has to come
+	// first. Where it can, the node keeps their QEMUs and puts back only what has changed.
+	InPlace       bool `protobuf:"varint,31,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	ShareMemory   bool `protobuf:"varint,32,opt,name=share_memory,json=shareMemory,proto3" json:"share_memory,omitempty"` // guests that come from the same image may share their memory until they write to it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7596,7 +8136,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7609,7 +8149,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -7689,19 +8229,50 @@ func (x *CreateGuestsRequest) GetFencing() Fencing {
 	return Fencing_FENCING_OFF
 }
 
+func (x *CreateGuestsRequest) GetLoginSecret() []byte {
+	if x != nil {
+		return x.LoginSecret
+	}
+	return nil
+}
+
+func (x *CreateGuestsRequest) GetMemory() MemoryLoading {
+	if x != nil {
+		return x.Memory
+	}
+	return MemoryLoading_MEMORY_LOADING_UNSPECIFIED
+}
+
+func (x *CreateGuestsRequest) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *CreateGuestsRequest) GetShareMemory() bool {
+	if x != nil {
+		return x.ShareMemory
+	}
+	return false
+}
+
 type CheckGuestsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Create *CreateGuestsRequest   `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`
 	// read_data also reads and verifies every page of the images. Without it, the check finds
 	// missing pages, but not damaged ones.
-	ReadData      bool `protobuf:"varint,2,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`
+	ReadData bool `protobuf:"varint,2,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`
+	// read_once limits read_data for guests that will be put back in place: the node reads what has changed, and the
+	// rest only if it has not verified the same image in the last minutes. With lazy memory, it never reads the rest.
+	ReadOnce      bool `protobuf:"varint,30,opt,name=read_once,json=readOnce,proto3" json:"read_once,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7713,7 +8284,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7726,7 +8297,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -7743,6 +8314,13 @@ func (x *CheckGuestsRequest) GetReadData() bool {
 	return false
 }
 
+func (x *CheckGuestsRequest) GetReadOnce() bool {
+	if x != nil {
+		return x.ReadOnce
+	}
+	return false
+}
+
 type CheckGuestsUpdate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DoneBytes     uint64                 `protobuf:"varint,1,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
@@ -7754,7 +8332,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7766,7 +8344,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7779,7 +8357,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -7816,13 +8394,14 @@ type CreateGuestsUpdate struct {
 	MemoryMissing    string        `protobuf:"bytes,7,opt,name=memory_missing,json=memoryMissing,proto3" json:"memory_missing,omitempty"`          // blocks that stay empty until the guest is booted from scratch
 	Storage          []*StorageUse `protobuf:"bytes,8,rep,name=storage,proto3" json:"storage,omitempty"`                                           // of an adopted guest; set together with created
 	Unbootable       string        `protobuf:"bytes,20,opt,name=unbootable,proto3" json:"unbootable,omitempty"`                                    // why the firmware will find nothing to boot; set together with created
+	Load             *GuestLoad    `protobuf:"bytes,30,opt,name=load,proto3" json:"load,omitempty"`                                                // of a restored guest; set together with created
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +8413,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8426,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -7913,6 +8492,13 @@ func (x *CreateGuestsUpdate) GetUnbootable() string {
 	return ""
 }
 
+func (x *CreateGuestsUpdate) GetLoad() *GuestLoad {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
 // StorageUse names a file, block device or network volume that holds a disk of an adopted guest, or
 // a backing image of the disk.
 type StorageUse struct {
@@ -7926,7 +8512,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8524,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8537,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -7985,7 +8571,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7997,7 +8583,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8010,7 +8596,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -8036,7 +8622,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8048,7 +8634,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8061,7 +8647,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -8081,7 +8667,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8093,7 +8679,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8106,7 +8692,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -8132,7 +8718,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8144,7 +8730,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8157,7 +8743,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -8177,7 +8763,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8189,7 +8775,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8202,7 +8788,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -8227,7 +8813,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8239,7 +8825,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8252,7 +8838,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -8267,7 +8853,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8279,7 +8865,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8292,7 +8878,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -8339,7 +8925,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8351,7 +8937,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8364,7 +8950,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -8452,7 +9038,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8464,7 +9050,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8477,7 +9063,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 type CutRoundRequest struct {
@@ -8489,7 +9075,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8501,7 +9087,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8514,7 +9100,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -8532,7 +9118,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8544,7 +9130,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8557,7 +9143,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 type PersistRoundRequest struct {
@@ -8569,7 +9155,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +9167,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +9180,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -8615,7 +9201,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8627,7 +9213,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8640,7 +9226,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -8680,7 +9266,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8692,7 +9278,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8705,7 +9291,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -8781,7 +9367,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8793,7 +9379,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8806,7 +9392,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -8886,7 +9472,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9484,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9497,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -8957,13 +9543,14 @@ type ImageObject struct {
 	Id            []byte                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`     // content address, 32 bytes
 	SizeBytes     uint64                 `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	Count         uint64                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"` // number of frames, for a channel
+	Guide         string                 `protobuf:"bytes,30,opt,name=guide,proto3" json:"guide,omitempty"` // says which packs hold which part of the object; see manifest.Object. It may be empty.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9562,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8988,7 +9575,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -9026,6 +9613,13 @@ func (x *ImageObject) GetCount() uint64 {
 	return 0
 }
 
+func (x *ImageObject) GetGuide() string {
+	if x != nil {
+		return x.Guide
+	}
+	return ""
+}
+
 type FinishRoundRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Round         *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
@@ -9036,7 +9630,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9048,7 +9642,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9061,7 +9655,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -9086,7 +9680,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9098,7 +9692,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +9705,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -9157,7 +9751,24 @@ const file_fermata_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"G\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf2\x01\n" +
+	"\rMemoryArrival\x12#\n" +
+	"\rmissing_bytes\x18\x01 \x01(\x04R\fmissingBytes\x12\x16\n" +
+	"\x06faults\x18\x02 \x01(\x04R\x06faults\x12%\n" +
+	"\x0edemanded_bytes\x18\x03 \x01(\x04R\rdemandedBytes\x12!\n" +
+	"\floaded_bytes\x18\x04 \x01(\x04R\vloadedBytes\x12&\n" +
+	"\x0flongest_wait_us\x18\x05 \x01(\x04R\rlongestWaitUs\x12\x18\n" +
+	"\awaiting\x18\x06 \x01(\bR\awaiting\x12\x18\n" +
+	"\adamaged\x18\a \x01(\bR\adamaged\"\xa4\x01\n" +
+	"\tGuestLoad\x12\x14\n" +
+	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x10\n" +
+	"\x03way\x18\x02 \x01(\tR\x03way\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12$\n" +
+	"\x0eput_back_bytes\x18\x04 \x01(\x04R\fputBackBytes\x121\n" +
+	"\x06memory\x18\x05 \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\".\n" +
+	"\bStepTime\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\tR\x04step\x12\x0e\n" +
+	"\x02us\x18\x02 \x01(\x04R\x02us\"G\n" +
 	"\x12StopClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -9237,7 +9848,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\x15DeleteCheckpointReply\x12\x1f\n" +
 	"\vfreed_bytes\x18\x01 \x01(\x04R\n" +
-	"freedBytes\"\xfe\x02\n" +
+	"freedBytes\"\xb1\x03\n" +
 	"\x0eRestartRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x122\n" +
@@ -9251,10 +9862,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\tread_data\x18\t \x01(\bR\breadData\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\n" +
-	" \x01(\tR\trequestId\x1a5\n" +
+	" \x01(\tR\trequestId\x121\n" +
+	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
 	"\rBranchRequest\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x121\n" +
@@ -9264,7 +9876,9 @@ const file_fermata_proto_rawDesc = "" +
 	"step_clock\x18\x05 \x01(\bR\tstepClock\x12-\n" +
 	"\x05disks\x18\x06 \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tR\trequestId\x1a5\n" +
+	"request_id\x18\a \x01(\tR\trequestId\x121\n" +
+	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x12'\n" +
+	"\x0fsame_randomness\x18\x1f \x01(\bR\x0esameRandomness\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
@@ -9346,7 +9960,21 @@ const file_fermata_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
 	"\x0fScreenshotReply\x12\x10\n" +
-	"\x03png\x18\x01 \x01(\fR\x03png\"B\n" +
+	"\x03png\x18\x01 \x01(\fR\x03png\"U\n" +
+	"\rAttachRequest\x120\n" +
+	"\x06target\x18\x01 \x01(\v2\x18.fermata.v1.AttachTargetR\x06target\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x96\x01\n" +
+	"\fAttachTarget\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x12\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\x12\x18\n" +
+	"\aconsole\x18\x04 \x01(\bR\aconsole\x12\x12\n" +
+	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x14\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\"G\n" +
+	"\vAttachReply\x12\x12\n" +
+	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x10\n" +
+	"\x03end\x18\x03 \x01(\bR\x03end\"B\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"e\n" +
@@ -9396,7 +10024,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
-	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xdf\x03\n" +
+	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\x92\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -9414,7 +10042,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12disk_missing_bytes\x18\r \x01(\x04R\x10diskMissingBytes\x12/\n" +
 	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\x12\x1f\n" +
 	"\vpinned_cpus\x18\x0f \x03(\rR\n" +
-	"pinnedCpus\"\xfa\x03\n" +
+	"pinnedCpus\x121\n" +
+	"\x06memory\x18\x1e \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\"\xfa\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -9532,7 +10161,7 @@ const file_fermata_proto_rawDesc = "" +
 	"data_bytes\x18\x03 \x01(\x04R\tdataBytes\x12\x14\n" +
 	"\x05image\x18\x04 \x01(\tR\x05image\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xdb\x03\n" +
+	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xd5\x04\n" +
 	"\rRestartReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x04plan\x18\x02 \x03(\v2\x16.fermata.v1.AssignmentR\x04plan\x12\x17\n" +
@@ -9549,7 +10178,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0ememory_missing\x18\v \x03(\tR\rmemoryMissing\x12\x1a\n" +
 	"\bwarnings\x18\f \x03(\tR\bwarnings\x12 \n" +
 	"\flost_work_ms\x18\r \x01(\x04R\n" +
-	"lostWorkMs\"\x9d\x01\n" +
+	"lostWorkMs\x12*\n" +
+	"\x05steps\x18\x1e \x03(\v2\x14.fermata.v1.StepTimeR\x05steps\x12\x1f\n" +
+	"\vresident_us\x18\x1f \x01(\x04R\n" +
+	"residentUs\x12+\n" +
+	"\x05loads\x18  \x03(\v2\x15.fermata.v1.GuestLoadR\x05loads\"\x9d\x01\n" +
 	"\n" +
 	"Assignment\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
@@ -9760,7 +10393,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xc8\x03\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xdc\x04\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -9773,16 +10406,21 @@ const file_fermata_proto_rawDesc = "" +
 	"\bgateways\x18\x14 \x03(\v2\x13.fermata.v1.GatewayR\bgateways\x12-\n" +
 	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12-\n" +
 	"\afencing\x18\n" +
-	" \x01(\x0e2\x13.fermata.v1.FencingR\afencing\"j\n" +
+	" \x01(\x0e2\x13.fermata.v1.FencingR\afencing\x12!\n" +
+	"\flogin_secret\x18\x13 \x01(\fR\vloginSecret\x121\n" +
+	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x12\x19\n" +
+	"\bin_place\x18\x1f \x01(\bR\ainPlace\x12!\n" +
+	"\fshare_memory\x18  \x01(\bR\vshareMemory\"\x87\x01\n" +
 	"\x12CheckGuestsRequest\x127\n" +
 	"\x06create\x18\x01 \x01(\v2\x1f.fermata.v1.CreateGuestsRequestR\x06create\x12\x1b\n" +
-	"\tread_data\x18\x02 \x01(\bR\breadData\"m\n" +
+	"\tread_data\x18\x02 \x01(\bR\breadData\x12\x1b\n" +
+	"\tread_once\x18\x1e \x01(\bR\breadOnce\"m\n" +
 	"\x11CheckGuestsUpdate\x12\x1d\n" +
 	"\n" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12\x18\n" +
-	"\achecked\x18\x03 \x01(\bR\achecked\"\xd3\x02\n" +
+	"\achecked\x18\x03 \x01(\bR\achecked\"\xfe\x02\n" +
 	"\x12CreateGuestsUpdate\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x1d\n" +
 	"\n" +
@@ -9796,7 +10434,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\astorage\x18\b \x03(\v2\x16.fermata.v1.StorageUseR\astorage\x12\x1e\n" +
 	"\n" +
 	"unbootable\x18\x14 \x01(\tR\n" +
-	"unbootable\"R\n" +
+	"unbootable\x12)\n" +
+	"\x04load\x18\x1e \x01(\v2\x15.fermata.v1.GuestLoadR\x04load\"R\n" +
 	"\n" +
 	"StorageUse\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x18\n" +
@@ -9874,14 +10513,15 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x03 \x01(\x04R\tsizeBytes\x12(\n" +
 	"\x10modified_unix_ns\x18\x04 \x01(\x03R\x0emodifiedUnixNs\x12\x16\n" +
-	"\x06sha256\x18\x05 \x01(\fR\x06sha256\"z\n" +
+	"\x06sha256\x18\x05 \x01(\fR\x06sha256\"\x90\x01\n" +
 	"\vImageObject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\fR\x02id\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x04 \x01(\x04R\tsizeBytes\x12\x14\n" +
-	"\x05count\x18\x05 \x01(\x04R\x05count\"[\n" +
+	"\x05count\x18\x05 \x01(\x04R\x05count\x12\x14\n" +
+	"\x05guide\x18\x1e \x01(\tR\x05guide\"[\n" +
 	"\x12FinishRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
 	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x12\n" +
@@ -9889,7 +10529,12 @@ const file_fermata_proto_rawDesc = "" +
 	"\vDiskLoading\x12\x15\n" +
 	"\x11DISK_LOADING_AUTO\x10\x00\x12\x15\n" +
 	"\x11DISK_LOADING_LAZY\x10\x01\x12\x16\n" +
-	"\x12DISK_LOADING_EAGER\x10\x02*@\n" +
+	"\x12DISK_LOADING_EAGER\x10\x02*{\n" +
+	"\rMemoryLoading\x12\x1e\n" +
+	"\x1aMEMORY_LOADING_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13MEMORY_LOADING_AUTO\x10\x01\x12\x17\n" +
+	"\x13MEMORY_LOADING_LAZY\x10\x02\x12\x18\n" +
+	"\x14MEMORY_LOADING_EAGER\x10\x03*@\n" +
 	"\aFencing\x12\x0f\n" +
 	"\vFENCING_OFF\x10\x00\x12\x13\n" +
 	"\x0fFENCING_ISOLATE\x10\x01\x12\x0f\n" +
@@ -9933,7 +10578,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\x9c\x12\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xde\x12\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -9967,13 +10612,14 @@ const file_fermata_proto_rawDesc = "" +
 	"\aConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12H\n" +
 	"\n" +
 	"Screenshot\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12;\n" +
-	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12D\n" +
+	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12@\n" +
+	"\x06Attach\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12D\n" +
 	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
 	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
 	"\bRegistry\x12B\n" +
-	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xe0\a\n" +
+	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xa7\b\n" +
 	"\x04Node\x12=\n" +
 	"\bDescribe\x12\x1b.fermata.v1.DescribeRequest\x1a\x14.fermata.v1.NodeInfo\x12N\n" +
 	"\vCheckGuests\x12\x1e.fermata.v1.CheckGuestsRequest\x1a\x1d.fermata.v1.CheckGuestsUpdate0\x01\x12Q\n" +
@@ -9985,7 +10631,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\vReadConsole\x12\x1a.fermata.v1.ConsoleRequest\x1a\x18.fermata.v1.ConsoleChunk0\x01\x12H\n" +
 	"\n" +
 	"ReadScreen\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12A\n" +
-	"\vTraceFrames\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12N\n" +
+	"\vTraceFrames\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12E\n" +
+	"\vAttachGuest\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12N\n" +
 	"\fPrepareRound\x12\x1f.fermata.v1.PrepareRoundRequest\x1a\x1d.fermata.v1.PrepareRoundReply\x12B\n" +
 	"\bCutRound\x12\x1b.fermata.v1.CutRoundRequest\x1a\x19.fermata.v1.CutRoundReply\x12Q\n" +
 	"\fPersistRound\x12\x1f.fermata.v1.PersistRoundRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
@@ -10003,339 +10650,359 @@ func file_fermata_proto_rawDescGZIP() []byte {
 	return file_fermata_proto_rawDescData
 }
 
-var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 120)
+var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
-	(Fencing)(0),                    // 1: fermata.v1.Fencing
-	(Cut)(0),                        // 2: fermata.v1.Cut
-	(CaptureMode)(0),                // 3: fermata.v1.CaptureMode
-	(OperationState)(0),             // 4: fermata.v1.OperationState
-	(ClusterState)(0),               // 5: fermata.v1.ClusterState
-	(GuestState)(0),                 // 6: fermata.v1.GuestState
-	(GuestEnding)(0),                // 7: fermata.v1.GuestEnding
-	(Outside)(0),                    // 8: fermata.v1.Outside
-	(*Job)(nil),                     // 9: fermata.v1.Job
-	(*BeginAttemptRequest)(nil),     // 10: fermata.v1.BeginAttemptRequest
-	(*EndAttemptRequest)(nil),       // 11: fermata.v1.EndAttemptRequest
-	(*EndAttemptReply)(nil),         // 12: fermata.v1.EndAttemptReply
-	(*EndJobRequest)(nil),           // 13: fermata.v1.EndJobRequest
-	(*EndJobReply)(nil),             // 14: fermata.v1.EndJobReply
-	(*CreateClusterRequest)(nil),    // 15: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 16: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 17: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 18: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 19: fermata.v1.StartClusterRequest
-	(*StopClusterRequest)(nil),      // 20: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 21: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 22: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 23: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 24: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 25: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 26: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 27: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 28: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 29: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 30: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 31: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 32: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 33: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 34: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 35: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 36: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 37: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 38: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 39: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 40: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 41: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 42: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 43: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 44: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 45: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 46: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 47: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 48: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 49: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 50: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 51: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 52: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 53: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 54: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 55: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 56: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 57: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 58: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 59: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 60: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 61: fermata.v1.ScreenshotReply
-	(*TraceRequest)(nil),            // 62: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 63: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 64: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 65: fermata.v1.Event
-	(*Cluster)(nil),                 // 66: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 67: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 68: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 69: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 70: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 71: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 72: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 73: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 74: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 75: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 76: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 77: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 78: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 79: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 80: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 81: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 82: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 83: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 84: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 85: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 86: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 87: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 88: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 89: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 90: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 91: fermata.v1.CloudInit
-	(*Topology)(nil),                // 92: fermata.v1.Topology
-	(*User)(nil),                    // 93: fermata.v1.User
-	(*GuestHooks)(nil),              // 94: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 95: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 96: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 97: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 98: fermata.v1.Peer
-	(*PeerCard)(nil),                // 99: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 100: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 101: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 102: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 103: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 104: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 105: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 106: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 107: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 108: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 109: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 110: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 111: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 112: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 113: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 114: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 115: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 116: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 117: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 118: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 119: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 120: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 121: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 122: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 123: fermata.v1.FinishRoundReply
-	nil,                             // 124: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 125: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 126: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 127: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 128: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
+	(Fencing)(0),                    // 2: fermata.v1.Fencing
+	(Cut)(0),                        // 3: fermata.v1.Cut
+	(CaptureMode)(0),                // 4: fermata.v1.CaptureMode
+	(OperationState)(0),             // 5: fermata.v1.OperationState
+	(ClusterState)(0),               // 6: fermata.v1.ClusterState
+	(GuestState)(0),                 // 7: fermata.v1.GuestState
+	(GuestEnding)(0),                // 8: fermata.v1.GuestEnding
+	(Outside)(0),                    // 9: fermata.v1.Outside
+	(*Job)(nil),                     // 10: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 11: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 12: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 13: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 14: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 15: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 16: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 17: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 18: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 19: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 20: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 21: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 22: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 23: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 24: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 25: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 26: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 27: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 28: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 29: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 30: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 31: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 32: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 33: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 34: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 35: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 36: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 37: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 38: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 39: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 40: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 41: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 42: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 43: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 44: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 45: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 46: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 47: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 48: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 49: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 50: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 51: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 52: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 53: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 54: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 55: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 56: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 57: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 58: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 59: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 60: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 61: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 62: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 63: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 64: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 65: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 66: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 67: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 68: fermata.v1.AttachReply
+	(*TraceRequest)(nil),            // 69: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 70: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 71: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 72: fermata.v1.Event
+	(*Cluster)(nil),                 // 73: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 74: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 75: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 76: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 77: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 78: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 79: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 80: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 81: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 82: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 83: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 84: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 85: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 86: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 87: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 88: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 89: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 90: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 91: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 92: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 93: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 94: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 95: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 96: fermata.v1.DescribeRequest
+	(*GuestSpec)(nil),               // 97: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 98: fermata.v1.CloudInit
+	(*Topology)(nil),                // 99: fermata.v1.Topology
+	(*User)(nil),                    // 100: fermata.v1.User
+	(*GuestHooks)(nil),              // 101: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 102: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 103: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 104: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 105: fermata.v1.Peer
+	(*PeerCard)(nil),                // 106: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 107: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 108: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 109: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 110: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 111: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 112: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 113: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 114: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 115: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 116: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 117: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 118: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 119: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 120: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 121: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 122: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 123: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 124: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 125: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 126: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 127: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 128: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 129: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 130: fermata.v1.FinishRoundReply
+	nil,                             // 131: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 132: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 133: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 134: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 135: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	9,   // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	66,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	124, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	10,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	73,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	131, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	24,  // 4: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	25,  // 5: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	24,  // 6: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	28,  // 7: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	28,  // 8: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
-	1,   // 9: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
-	3,   // 10: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 11: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	69,  // 12: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	125, // 13: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,   // 14: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	126, // 15: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
-	0,   // 16: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
-	76,  // 17: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	47,  // 18: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	52,  // 19: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	53,  // 20: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	4,   // 21: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	53,  // 22: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	64,  // 23: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	66,  // 24: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	69,  // 25: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	72,  // 26: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	74,  // 27: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	46,  // 28: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	5,   // 29: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	67,  // 30: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	84,  // 31: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	67,  // 32: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	26,  // 33: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	5,   // 34: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	29,  // 35: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	9,   // 36: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	6,   // 37: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	68,  // 38: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	7,   // 39: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	127, // 40: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	70,  // 41: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	2,   // 42: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	71,  // 43: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	73,  // 44: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	71,  // 45: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	75,  // 46: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	67,  // 47: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	84,  // 48: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	77,  // 49: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	9,   // 50: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	128, // 51: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	78,  // 52: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	79,  // 53: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	8,   // 54: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	8,   // 55: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	82,  // 56: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	83,  // 57: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	80,  // 58: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	76,  // 59: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	88,  // 60: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	87,  // 61: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	87,  // 62: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	88,  // 63: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	96,  // 64: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	97,  // 65: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	95,  // 66: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	94,  // 67: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	9,   // 68: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	93,  // 69: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	92,  // 70: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	91,  // 71: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	121, // 72: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	99,  // 73: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	88,  // 74: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	90,  // 75: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	98,  // 76: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	119, // 77: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	80,  // 78: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	81,  // 79: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 80: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 81: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	100, // 82: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	104, // 83: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	88,  // 84: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	88,  // 85: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	67,  // 86: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	88,  // 87: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	88,  // 88: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	111, // 89: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	3,   // 90: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	2,   // 91: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	111, // 92: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	111, // 93: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	118, // 94: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	119, // 95: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	70,  // 96: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	121, // 97: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	95,  // 98: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	120, // 99: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	104, // 100: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	111, // 101: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	15,  // 102: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	16,  // 103: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	18,  // 104: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	19,  // 105: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	20,  // 106: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	21,  // 107: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	23,  // 108: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	27,  // 109: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	30,  // 110: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	30,  // 111: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	31,  // 112: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	33,  // 113: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	35,  // 114: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	36,  // 115: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	37,  // 116: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	39,  // 117: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	40,  // 118: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	41,  // 119: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	43,  // 120: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	44,  // 121: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	45,  // 122: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	48,  // 123: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	50,  // 124: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	54,  // 125: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	56,  // 126: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	57,  // 127: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	58,  // 128: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	60,  // 129: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	62,  // 130: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	10,  // 131: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	11,  // 132: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	13,  // 133: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	85,  // 134: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	89,  // 135: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	101, // 136: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	100, // 137: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	105, // 138: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	107, // 139: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	109, // 140: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	58,  // 141: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	60,  // 142: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	62,  // 143: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	112, // 144: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	114, // 145: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	116, // 146: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	122, // 147: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	66,  // 148: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	17,  // 149: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	66,  // 150: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	65,  // 151: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	65,  // 152: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	22,  // 153: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	66,  // 154: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	66,  // 155: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	65,  // 156: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	53,  // 157: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	32,  // 158: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	34,  // 159: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	69,  // 160: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	65,  // 161: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	38,  // 162: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	65,  // 163: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	65,  // 164: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	42,  // 165: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	76,  // 166: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	76,  // 167: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	65,  // 168: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	49,  // 169: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	51,  // 170: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	55,  // 171: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	53,  // 172: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	53,  // 173: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	59,  // 174: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	61,  // 175: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	63,  // 176: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	65,  // 177: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	12,  // 178: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	14,  // 179: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	86,  // 180: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	76,  // 181: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	102, // 182: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	103, // 183: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	106, // 184: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	108, // 185: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	110, // 186: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	59,  // 187: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	61,  // 188: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	63,  // 189: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	113, // 190: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	115, // 191: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	117, // 192: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	123, // 193: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	148, // [148:194] is the sub-list for method output_type
-	102, // [102:148] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	21,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	28,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	29,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	28,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	32,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	32,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
+	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	76,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	132, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
+	133, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
+	83,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	51,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	56,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	57,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	57,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	67,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	71,  // 27: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	73,  // 28: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	76,  // 29: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	79,  // 30: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	81,  // 31: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	50,  // 32: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 33: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	74,  // 34: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	91,  // 35: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	74,  // 36: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	30,  // 37: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 38: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	33,  // 39: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	10,  // 40: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	7,   // 41: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	75,  // 42: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 43: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	21,  // 44: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	134, // 45: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	77,  // 46: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 47: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	78,  // 48: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	80,  // 49: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	23,  // 50: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	22,  // 51: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	78,  // 52: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	82,  // 53: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	74,  // 54: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	91,  // 55: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	84,  // 56: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	10,  // 57: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	135, // 58: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	85,  // 59: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	86,  // 60: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 61: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 62: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	89,  // 63: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	90,  // 64: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	87,  // 65: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	83,  // 66: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	95,  // 67: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	94,  // 68: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	94,  // 69: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	95,  // 70: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	103, // 71: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	104, // 72: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	102, // 73: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	101, // 74: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	10,  // 75: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	100, // 76: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	99,  // 77: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	98,  // 78: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	128, // 79: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	106, // 80: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	95,  // 81: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	97,  // 82: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	105, // 83: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	126, // 84: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	87,  // 85: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	88,  // 86: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 87: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 88: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 89: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	107, // 90: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	111, // 91: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	22,  // 92: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	95,  // 93: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	95,  // 94: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	74,  // 95: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	95,  // 96: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	95,  // 97: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	118, // 98: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 99: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 100: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	118, // 101: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	118, // 102: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	125, // 103: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	126, // 104: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	77,  // 105: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	128, // 106: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	102, // 107: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	127, // 108: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	111, // 109: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	118, // 110: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	16,  // 111: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	17,  // 112: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	19,  // 113: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	20,  // 114: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	24,  // 115: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	25,  // 116: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	27,  // 117: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	31,  // 118: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	34,  // 119: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	34,  // 120: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	35,  // 121: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	37,  // 122: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	39,  // 123: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	40,  // 124: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	41,  // 125: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	43,  // 126: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	44,  // 127: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	45,  // 128: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	47,  // 129: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	48,  // 130: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	49,  // 131: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	52,  // 132: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	54,  // 133: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	58,  // 134: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	60,  // 135: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	61,  // 136: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	62,  // 137: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	64,  // 138: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	69,  // 139: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	66,  // 140: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	11,  // 141: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	12,  // 142: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	14,  // 143: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	92,  // 144: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	96,  // 145: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	108, // 146: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	107, // 147: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	112, // 148: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	114, // 149: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	116, // 150: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	62,  // 151: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	64,  // 152: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	69,  // 153: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	66,  // 154: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	119, // 155: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	121, // 156: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	123, // 157: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	129, // 158: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	73,  // 159: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	18,  // 160: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	73,  // 161: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	72,  // 162: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	72,  // 163: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	26,  // 164: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	73,  // 165: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	73,  // 166: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	72,  // 167: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	57,  // 168: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	36,  // 169: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	38,  // 170: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	76,  // 171: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	72,  // 172: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	42,  // 173: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	72,  // 174: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	72,  // 175: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	46,  // 176: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	83,  // 177: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	83,  // 178: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	72,  // 179: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	53,  // 180: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	55,  // 181: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	59,  // 182: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	57,  // 183: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	57,  // 184: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	63,  // 185: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	65,  // 186: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	70,  // 187: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	68,  // 188: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	72,  // 189: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	13,  // 190: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	15,  // 191: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	93,  // 192: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	83,  // 193: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	109, // 194: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	110, // 195: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	113, // 196: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	115, // 197: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	117, // 198: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	63,  // 199: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	65,  // 200: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	70,  // 201: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	68,  // 202: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	120, // 203: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	122, // 204: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	124, // 205: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	130, // 206: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	159, // [159:207] is the sub-list for method output_type
+	111, // [111:159] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -10343,8 +11010,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[21].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[56].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[24].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[62].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -10356,8 +11023,8 @@ func file_fermata_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
-			NumEnums:      9,
-			NumMessages:   120,
+			NumEnums:      10,
+			NumMessages:   126,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -55,6 +55,7 @@ const (
 	Operator_Console_FullMethodName          = "/fermata.v1.Operator/Console"
 	Operator_Screenshot_FullMethodName       = "/fermata.v1.Operator/Screenshot"
 	Operator_Trace_FullMethodName            = "/fermata.v1.Operator/Trace"
+	Operator_Attach_FullMethodName           = "/fermata.v1.Operator/Attach"
 	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
 	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
@@ -123,6 +124,9 @@ type OperatorClient interface {
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
+	// Attach connects the caller to a TCP port or the console of a guest, in both directions. The call outlasts
+	// checkpoints. It fails with class aborted when the cluster is rolled back, restarted or stopped.
+	Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error)
 	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
 	// checkpoint, or boots it if there is none. Only jobs may call it.
 	BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
@@ -521,9 +525,22 @@ func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TraceClient = grpc.ServerStreamingClient[TraceChunk]
 
+func (c *operatorClient) Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[10], Operator_Attach_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[AttachRequest, AttachReply]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_AttachClient = grpc.BidiStreamingClient[AttachRequest, AttachReply]
+
 func (c *operatorClient) BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[10], Operator_BeginAttempt_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[11], Operator_BeginAttempt_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -623,6 +640,9 @@ type OperatorServer interface {
 	// Trace streams the frames that guests send into a network from now on, and their
 	// points, until the caller ends the call.
 	Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
+	// Attach connects the caller to a TCP port or the console of a guest, in both directions. The call outlasts
+	// checkpoints. It fails with class aborted when the cluster is rolled back, restarted or stopped.
+	Attach(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error
 	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
 	// checkpoint, or boots it if there is none. Only jobs may call it.
 	BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error
@@ -727,6 +747,9 @@ func (UnimplementedOperatorServer) Screenshot(context.Context, *ScreenshotReques
 }
 func (UnimplementedOperatorServer) Trace(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error {
 	return status.Error(codes.Unimplemented, "method Trace not implemented")
+}
+func (UnimplementedOperatorServer) Attach(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error {
+	return status.Error(codes.Unimplemented, "method Attach not implemented")
 }
 func (UnimplementedOperatorServer) BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method BeginAttempt not implemented")
@@ -1210,6 +1233,13 @@ func _Operator_Trace_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_TraceServer = grpc.ServerStreamingServer[TraceChunk]
 
+func _Operator_Attach_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(OperatorServer).Attach(&grpc.GenericServerStream[AttachRequest, AttachReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_AttachServer = grpc.BidiStreamingServer[AttachRequest, AttachReply]
+
 func _Operator_BeginAttempt_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BeginAttemptRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1401,6 +1431,12 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 		{
+			StreamName:    "Attach",
+			Handler:       _Operator_Attach_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
 			StreamName:    "BeginAttempt",
 			Handler:       _Operator_BeginAttempt_Handler,
 			ServerStreams: true,
@@ -1525,6 +1561,7 @@ const (
 	Node_ReadConsole_FullMethodName   = "/fermata.v1.Node/ReadConsole"
 	Node_ReadScreen_FullMethodName    = "/fermata.v1.Node/ReadScreen"
 	Node_TraceFrames_FullMethodName   = "/fermata.v1.Node/TraceFrames"
+	Node_AttachGuest_FullMethodName   = "/fermata.v1.Node/AttachGuest"
 	Node_PrepareRound_FullMethodName  = "/fermata.v1.Node/PrepareRound"
 	Node_CutRound_FullMethodName      = "/fermata.v1.Node/CutRound"
 	Node_PersistRound_FullMethodName  = "/fermata.v1.Node/PersistRound"
@@ -1553,6 +1590,8 @@ type NodeClient interface {
 	ReadScreen(ctx context.Context, in *ScreenshotRequest, opts ...grpc.CallOption) (*ScreenshotReply, error)
 	// TraceFrames is like Trace, but only for guests on this node.
 	TraceFrames(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
+	// AttachGuest is like Attach, for a guest on this node.
+	AttachGuest(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error)
 	// PrepareRound returns when the node's guests can be cut.
 	PrepareRound(ctx context.Context, in *PrepareRoundRequest, opts ...grpc.CallOption) (*PrepareRoundReply, error)
 	// CutRound returns when the node's guests have been cut and run again.
@@ -1697,6 +1736,19 @@ func (c *nodeClient) TraceFrames(ctx context.Context, in *TraceRequest, opts ...
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_TraceFramesClient = grpc.ServerStreamingClient[TraceChunk]
 
+func (c *nodeClient) AttachGuest(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_AttachGuest_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[AttachRequest, AttachReply]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_AttachGuestClient = grpc.BidiStreamingClient[AttachRequest, AttachReply]
+
 func (c *nodeClient) PrepareRound(ctx context.Context, in *PrepareRoundRequest, opts ...grpc.CallOption) (*PrepareRoundReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PrepareRoundReply)
@@ -1719,7 +1771,7 @@ func (c *nodeClient) CutRound(ctx context.Context, in *CutRoundRequest, opts ...
 
 func (c *nodeClient) PersistRound(ctx context.Context, in *PersistRoundRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_PersistRound_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_PersistRound_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1768,6 +1820,8 @@ type NodeServer interface {
 	ReadScreen(context.Context, *ScreenshotRequest) (*ScreenshotReply, error)
 	// TraceFrames is like Trace, but only for guests on this node.
 	TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
+	// AttachGuest is like Attach, for a guest on this node.
+	AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error
 	// PrepareRound returns when the node's guests can be cut.
 	PrepareRound(context.Context, *PrepareRoundRequest) (*PrepareRoundReply, error)
 	// CutRound returns when the node's guests have been cut and run again.
@@ -1812,6 +1866,9 @@ func (UnimplementedNodeServer) ReadScreen(context.Context, *ScreenshotRequest) (
 }
 func (UnimplementedNodeServer) TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error {
 	return status.Error(codes.Unimplemented, "method TraceFrames not implemented")
+}
+func (UnimplementedNodeServer) AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error {
+	return status.Error(codes.Unimplemented, "method AttachGuest not implemented")
 }
 func (UnimplementedNodeServer) PrepareRound(context.Context, *PrepareRoundRequest) (*PrepareRoundReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method PrepareRound not implemented")
@@ -1980,6 +2037,13 @@ func _Node_TraceFrames_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_TraceFramesServer = grpc.ServerStreamingServer[TraceChunk]
 
+func _Node_AttachGuest_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(NodeServer).AttachGuest(&grpc.GenericServerStream[AttachRequest, AttachReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_AttachGuestServer = grpc.BidiStreamingServer[AttachRequest, AttachReply]
+
 func _Node_PrepareRound_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PrepareRoundRequest)
 	if err := dec(in); err != nil {
@@ -2105,6 +2169,12 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "TraceFrames",
 			Handler:       _Node_TraceFrames_Handler,
 			ServerStreams: true,
+		},
+		{
+			StreamName:    "AttachGuest",
+			Handler:       _Node_AttachGuest_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
 		},
 		{
 			StreamName:    "PersistRound",
