@@ -7,6 +7,7 @@
 //	cut         what happens to a frame during a cut
 //	fencing     when a node without a lease isolates its guests, and how long a restart waits for that
 //	outside     the policies for frames that leave a cluster
+//	subnet      the addresses on a network with a gateway
 //
 // Communication:
 //

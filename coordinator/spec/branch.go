@@ -25,6 +25,9 @@ func (s *Spec) Branch(name string) (*Spec, error) {
 	}
 	branch := *s
 	branch.Name, branch.Networks, branch.Guests = name, slices.Clone(s.Networks), slices.Clone(s.Guests)
+	for i, n := range s.Networks {
+		branch.Networks[i].Gateway = n.Gateway.forBranch()
+	}
 	branch.Policies.Inherit(Policies{})
 	return &branch, nil
 }

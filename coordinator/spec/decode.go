@@ -112,6 +112,9 @@ func decodeSpec(root place) *Spec {
 	} else {
 		missing(root, "guests")
 	}
+	for _, why := range s.gatewayProblems() {
+		f["networks"].problem("%s", why)
+	}
 	if why := s.unrecoverable(); why != "" {
 		f["policies"].problem("%s", why)
 	}
@@ -122,7 +125,7 @@ func decodeSpec(root place) *Spec {
 func decodeNetworks(at place, usual outside.Policy) []Network {
 	var list []Network
 	for _, item := range at.items(maxNetworks) {
-		f, ok := item.fields("name", "mtu", "uplink", "outside", "bridge")
+		f, ok := item.fields("name", "mtu", "uplink", "outside", "bridge", "gateway")
 		if !ok {
 			continue
 		}
@@ -141,9 +144,14 @@ func decodeNetworks(at place, usual outside.Policy) []Network {
 		if uplink, given := f["uplink"]; given {
 			n.Uplink, n.Outside = uplink.word(), usual
 		}
+		if gateway, given := f["gateway"]; given {
+			if n.Gateway = gateway.gateway(len(list)); n.Gateway != nil {
+				n.Outside = usual
+			}
+		}
 		if policy, given := f["outside"]; given {
 			n.Outside = policy.outside()
-			if n.Uplink == "" {
+			if n.Uplink == "" && n.Gateway == nil {
 				policy.problem("applies to an uplink, but the network has none")
 			}
 		}

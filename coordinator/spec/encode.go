@@ -24,6 +24,8 @@ type (
 		Uplink  string `yaml:"uplink,omitempty"`
 		Outside string `yaml:"outside,omitempty"`
 		Bridge  string `yaml:"bridge,omitempty"`
+
+		Gateway *fileGateway `yaml:"gateway,omitempty"`
 	}
 	filePlacement struct {
 		Policy       string `yaml:"policy"`
@@ -78,8 +80,8 @@ func (s *Spec) Encode() ([]byte, error) {
 		},
 	}
 	for _, n := range s.Networks {
-		network := fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Bridge: n.Bridge}
-		if n.Uplink != "" {
+		network := fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Bridge: n.Bridge, Gateway: n.Gateway.file()}
+		if n.Uplink != "" || n.Gateway != nil {
 			network.Outside = n.Outside.String()
 		}
 		f.Networks = append(f.Networks, network)

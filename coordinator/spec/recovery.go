@@ -91,7 +91,7 @@ func (p Policies) Fencing() fencing.Policy {
 // ReachesOutside reports whether the guests can affect anything but each other and their own disks.
 func (s *Spec) ReachesOutside() bool {
 	return len(s.OffFabric()) > 0 || slices.ContainsFunc(s.Networks, func(n Network) bool {
-		return n.Bridge != "" || n.Uplink != "" && n.Outside != outside.Drop
+		return n.Bridge != "" || (n.Uplink != "" || n.Gateway.leadsOut()) && n.Outside != outside.Drop
 	})
 }
 

@@ -104,6 +104,8 @@ type Network struct {
 	// Bridge is the bridge that carries the network on every node instead of the fabric.
 	// Frames in flight on a bridge are not recorded. Cannot be combined with Uplink.
 	Bridge string
+	// Gateway is nil if the network has none. Outside is the policy for its NAT and its forwarded ports.
+	Gateway *Gateway
 }
 
 // Policies limit the effects of a checkpoint on the cluster, and say what the coordinator does
