@@ -78,6 +78,11 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # bridges: # bridges of this node that clusters may use; default: none
 #   office: br0 # specifications use the name office for the device br0
 
+# Gateways; see docs/networks.md.
+# nat_allow: [192.0.2.0/24, "198.51.100.7:443"] # where guests may connect through NAT; default: NAT is off
+# nat_for_jobs: false        # batch jobs may use NAT, too
+# forward_address: 127.0.0.1 # at which forwarded ports listen
+
 # Batch jobs; see docs/slurm.md.
 # job_bridges: [office]       # bridges that their clusters may use; default: none
 # jobs_dir: /run/fermata-jobs # their certificates; jobs need FERMATA_JOBS_DIR if you change it

@@ -104,6 +104,7 @@ func (a *Agent) assemble(p parts) {
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
 		Plane:  p.plane, Process: p.process, Fencer: fencer.New(a.log),
 	}
+	a.wire.Gateways = wire.Gateways{Site: a.cfg.Gateway, UID: p.jail.UID, GID: p.jail.GID}
 	rules := hostfile.Rules{Allowed: a.cfg.AllowedPaths, Reserved: []string{a.cfg.StateDir, a.cfg.MemoryDir, string(a.cfg.Jobs)}}
 	background := pacer.New(a.host.Processes)
 	if a.cfg.NoPacing {
@@ -290,7 +291,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	g.Go(func() error { return a.register(gctx) })
 	for _, work := range []func(context.Context){
 		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls, a.keeper.Bases.Run,
-		a.watchJobs,
+		a.watchJobs, a.wire.KeepGateways,
 	} {
 		g.Go(func() error {
 			work(gctx)

@@ -16,6 +16,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/nodeagent/admission"
+	"fermata/nodeagent/gateway"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/address"
@@ -69,6 +70,7 @@ type Config struct {
 	// Bridges maps the names that specifications use to the Linux bridges of this node that
 	// clusters may be connected to. If empty, clusters have no way out of this node.
 	Bridges map[string]string
+	Gateway gateway.Site // what the gateways of clusters may do. Default: no NAT
 
 	Jobs       admission.Dir // where the hooks of a batch system admit jobs. Default: admission.DefaultDir
 	JobBridges []string      // names of the Bridges that jobs may use
@@ -230,7 +232,7 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf("bridges: %s: %q cannot be the name of a bridge", name, device))
 		}
 	}
-	errs = append(errs, c.checkMemory())
+	errs = append(errs, c.checkMemory(), c.Gateway.Validate())
 	if err := c.GuestMemory.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("guest_memory: %w", err))
 	}

@@ -28,9 +28,10 @@
 //	account     looks up users
 //	cgroup      moves processes into control groups
 //
-// Three packages run as processes of their own, and contain the agent's client:
+// Four packages run as processes of their own, and contain the agent's client:
 //
 //	dataplane   runs the fabric, and outlives the agent
 //	filler      serves lazy files to QEMU, and outlives the agent
+//	gateway     gives a network DHCP, DNS, logins and NAT, and outlives the agent
 //	watchdog    resumes paused guests if the agent dies or hangs
 package nodeagent

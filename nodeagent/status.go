@@ -46,7 +46,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		}
 		for _, g := range c.Guests() {
 			s := a.statusOf(g)
-			s.Nics = cardStatus(g, stats.Ports)
+			s.Nics = cardStatus(c.Record(), g, stats.Ports)
 			if err := g.Hooks.Problem(); err != nil {
 				s.Reason = strings.TrimPrefix(s.Reason+"; "+text.OneLine(err), "; ")
 			}
@@ -137,10 +137,10 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 }
 
 // cardStatus returns the frame counters of a guest's NICs on the fabric.
-func cardStatus(g *guest.Guest, ports []fabric.PortStatus) []*api.NICStatus {
+func cardStatus(rec journal.Cluster, g *guest.Guest, ports []fabric.PortStatus) []*api.NICStatus {
 	var all []*api.NICStatus
 	for _, n := range g.NICs {
-		card := &api.NICStatus{Name: n.Name, Network: n.Network, Mac: n.Mac}
+		card := &api.NICStatus{Name: n.Name, Network: n.Network, Mac: n.Mac, Address: wire.CardAddress(rec, n)}
 		all = append(all, card)
 		for _, st := range ports {
 			if st.PortKey != (fabric.PortKey{Guest: g.Spec.Name, NIC: n.Name}) {

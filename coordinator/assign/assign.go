@@ -160,7 +160,8 @@ func split(s *spec.Spec, seen inventory.Nodes, where map[string]string, job *api
 	}
 	var parts []deploy.Part
 	for _, node := range slices.Sorted(maps.Keys(byNode)) {
-		parts = append(parts, deploy.Part{Node: seen.Find(node).Place(), Guests: byNode[node]})
+		gateways := s.Gateways(func(guest string) bool { return where[guest] == node })
+		parts = append(parts, deploy.Part{Node: seen.Find(node).Place(), Guests: byNode[node], Gateways: gateways})
 	}
 	return parts
 }

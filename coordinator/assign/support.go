@@ -28,6 +28,9 @@ func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
 			return fmt.Sprintf("the agent of node %s is too old for disk %s: it does not know image, size, bus, cdrom and no_flush; upgrade it", node.GetName(), d.Name)
 		}
 	}
+	if s.HasGateway(g) && !slices.Contains(node.GetFeatures(), api.FeatureGateway) {
+		return fmt.Sprintf("the agent of node %s is too old for gateway; upgrade it", node.GetName())
+	}
 	if why := unsuitedLayout(g, node); why != "" {
 		return why
 	}

@@ -62,7 +62,8 @@ type Part struct {
 	Images []*api.GuestImage // in the order of Guests; nil: boot afresh
 	Packs  []string          // packs that contain the images
 
-	Uplinks []*api.Uplink // uplinks that the node opens
+	Uplinks  []*api.Uplink  // uplinks that the node opens
+	Gateways []*api.Gateway // for the networks of Guests
 }
 
 // Incarnation is one run of a cluster, from a start or restart to its end.
@@ -204,7 +205,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 func requestFor(inc Incarnation, p Part, peers []*api.Peer) *api.CreateGuestsRequest {
 	return &api.CreateGuestsRequest{
 		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks, Fencing: api.FencingOf(inc.Fencing),
-		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks,
+		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks, Gateways: p.Gateways,
 	}
 }
 

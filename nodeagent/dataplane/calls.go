@@ -95,7 +95,9 @@ func join(f *fabric.Fabric, r request, files []*os.File) error {
 			closeFiles(files)
 			return fmt.Errorf("attach uplink: got %d descriptors, want 1: %w", len(files), fabric.ErrMalformed)
 		}
-		return f.AttachUplink(fabric.UplinkConfig{Cluster: r.Cluster, Network: r.Network, Outside: r.Outside, Device: files[0]})
+		return f.AttachUplink(fabric.UplinkConfig{
+			Cluster: r.Cluster, Network: r.Network, Outside: r.Outside, Device: files[0], Gateway: r.Gateway,
+		})
 	}
 	if len(files) != 2 {
 		closeFiles(files)

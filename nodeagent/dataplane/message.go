@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"time"
 
@@ -109,6 +110,8 @@ type request struct {
 	OutputBytes int64    `json:"output_bytes,omitempty"` // for belongs
 
 	Orders []fencer.Order `json:"orders,omitempty"` // for fence
+
+	Gateway netip.Addr `json:"gateway,omitzero"` // for attach-uplink
 
 	Files int `json:"files,omitempty"` // number of descriptors sent with the request
 }

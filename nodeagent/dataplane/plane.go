@@ -75,7 +75,8 @@ func (c *Client) AttachUplink(cfg fabric.UplinkConfig) error {
 	if !ok {
 		return fmt.Errorf("attach uplink of network %s of cluster %s: its device is not a file", cfg.Network, cfg.Cluster)
 	}
-	_, _, err := c.call(context.Background(), request{Op: opUplink, Cluster: cfg.Cluster, Network: cfg.Network, Outside: cfg.Outside}, nil, device)
+	r := request{Op: opUplink, Cluster: cfg.Cluster, Network: cfg.Network, Outside: cfg.Outside, Gateway: cfg.Gateway}
+	_, _, err := c.call(context.Background(), r, nil, device)
 	return err
 }
 

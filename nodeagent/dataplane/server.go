@@ -329,6 +329,7 @@ func (s *Server) makeFabric(settings Settings, l net.Listener) error {
 	s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
 	cfg, err := settings.fabricConfig(s.incarnation, l, s.log.Named("fabric"))
 	if err == nil {
+		cfg.Fenced = s.fencer.Fenced
 		s.fabric, err = fabric.New(cfg)
 	}
 	if err != nil {

@@ -66,6 +66,10 @@ type Config struct {
 	TotalBytes int64         // for all NICs, links and uplinks together; default DefaultTotalBytes
 	StallTime  time.Duration // default DefaultStallTime
 
+	// Fenced reports, without waiting, whether a cluster's lease has expired. Nothing then leaves it
+	// through a gateway. Default: never.
+	Fenced func(cluster string) bool
+
 	Logger hclog.Logger // nil discards all messages
 }
 

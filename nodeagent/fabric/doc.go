@@ -16,7 +16,8 @@
 // A Port is a guest NIC (package port). A network is one Ethernet domain of one cluster. It
 // knows the addresses of the guests' NICs, learns other addresses, and floods frames for
 // unknown ones. A link carries one cluster's frames from this node to one peer (package link).
-// An uplink joins a network to a device of the node, on one node of the cluster. Package frame
+// An uplink joins a network to a device of the node, on one node of the cluster. A gateway is
+// an uplink that each node has for its own guests (gateway.go). Package frame
 // defines frames and their queues. framelist.go shows the format of stored frames.
 //
 // # Invariants

@@ -11,6 +11,7 @@ import (
 
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/link"
+	"fermata/protocol/subnet"
 )
 
 // spoofLogInterval is the least time between two warnings of one network about frames that
@@ -117,11 +118,14 @@ func (n *network) sendOver(l *link.Sender, src *Port, fr frame.Frame) {
 // sends the frame over another link, because the nodes are fully meshed.
 func (n *network) switchFromLink(in *link.Receiver, fr frame.Frame, stop <-chan struct{}) {
 	to, known, all := n.route(station{node: in.Node}, fr.Data)
+	if all.uplink.isGateway() {
+		all.uplink = nil // the sender's node has its own
+	}
 	if known {
 		switch {
 		case to.port != nil:
 			to.port.EnqueueFrom(in, fr, stop)
-		case to.outside:
+		case to.outside && all.uplink != nil:
 			all.uplink.send(fr)
 		}
 		return
@@ -142,6 +146,9 @@ func (n *network) switchFromLink(in *link.Receiver, fr frame.Frame, stop <-chan 
 func (n *network) switchFromUplink(data []byte) (missed uint64) {
 	to, known, all := n.route(station{outside: true}, data)
 	fr := frame.Frame{Data: data, Epoch: frame.Colourless, Flooded: !known}
+	if all.uplink.isGateway() {
+		all.links = nil
+	}
 	note := func(taken bool) {
 		if !taken {
 			missed++
@@ -158,7 +165,7 @@ func (n *network) switchFromUplink(data []byte) (missed uint64) {
 	case to.outside:
 	case to.port != nil:
 		note(to.port.Offer(fr))
-	default:
+	case all.links != nil:
 		note(all.links[to.node].Offer(n.id, fr))
 	}
 	return missed
@@ -171,7 +178,9 @@ func (n *network) route(from station, data []byte) (to station, known bool, all 
 	now := time.Now()
 	n.mu.Lock()
 	genuine := n.stations.learn(src, from, now)
-	if !dst.IsGroup() {
+	if dst == subnet.GatewayMAC() && n.uplink.isGateway() {
+		to, known = station{outside: true}, true
+	} else if !dst.IsGroup() {
 		to, known = n.stations.lookup(dst, now)
 		known = known && n.reaches(to)
 	}
@@ -215,15 +224,16 @@ func (n *network) reaches(to station) bool {
 	return to.port != nil || to.outside && n.uplink != nil || !to.outside && n.links[to.node] != nil
 }
 
-// setUplink joins u to the network. It returns false if the network has an uplink already.
-func (n *network) setUplink(u *uplink) bool {
+// setUplink joins u to the network. It returns false if the network has an uplink already, unless
+// both are gateways. The caller must close the one that was replaced.
+func (n *network) setUplink(u *uplink) (replaced *uplink, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.uplink != nil {
-		return false
+	if n.uplink != nil && !(n.uplink.isGateway() && u.isGateway()) {
+		return nil, false
 	}
-	n.uplink = u
-	return true
+	replaced, n.uplink = n.uplink, u
+	return replaced, true
 }
 
 func (n *network) theUplink() *uplink {

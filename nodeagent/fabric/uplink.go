@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,10 @@ type UplinkConfig struct {
 	// Device reads or writes one Ethernet frame per call, as a TAP device does. Write
 	// must not block. AttachUplink takes ownership of it, even if it fails.
 	Device io.ReadWriteCloser
+
+	// Gateway, if valid, makes the uplink a gateway with this address; see gateway.go. It replaces an
+	// earlier gateway of the network. Device comes from NewGatewayPair.
+	Gateway netip.Addr
 }
 
 // UplinkStats counts the frames of one uplink since it was attached.
@@ -38,7 +43,7 @@ type UplinkStats struct {
 
 // UplinkDrops counts the frames that one uplink dropped, by reason.
 type UplinkDrops struct {
-	Policy uint64 // outgoing, under outside.Drop
+	Policy uint64 // outgoing, under outside.Drop or from a fenced cluster
 	Full   uint64 // outgoing, while held frames occupied HoldBytes or half of the fabric's memory was used
 	Device uint64 // outgoing, refused by the device
 	Size   uint64 // incoming, too short or too long
@@ -54,6 +59,7 @@ type uplink struct {
 	network *network           // immutable
 	outside outside.Policy     // immutable
 	device  io.ReadWriteCloser // immutable
+	gateway netip.Addr         // immutable; see UplinkConfig
 	done    chan struct{}      // closed when the uplink ends
 	reader  sync.WaitGroup
 	spoofed atomic.Uint64
@@ -80,7 +86,7 @@ func (f *Fabric) AttachUplink(cfg UplinkConfig) error {
 }
 
 func (f *Fabric) attachUplink(cfg UplinkConfig) error {
-	if err := checkName("network", cfg.Network); err != nil {
+	if err := errors.Join(checkName("network", cfg.Network), cfg.checkGateway()); err != nil {
 		return err
 	}
 	if !cfg.Outside.Known() {
@@ -100,13 +106,17 @@ func (f *Fabric) attachUplink(cfg UplinkConfig) error {
 		return err
 	}
 	u := &uplink{
-		network: n, outside: cfg.Outside, device: cfg.Device, done: make(chan struct{}),
+		network: n, outside: cfg.Outside, device: cfg.Device, gateway: cfg.Gateway, done: make(chan struct{}),
 		queue: frame.NewQueue[frame.Frame](&f.memory), stats: UplinkStats{Network: cfg.Network},
 	}
-	if !n.setUplink(u) {
+	replaced, ok := n.setUplink(u)
+	if !ok {
 		return ErrExists
 	}
 	u.reader.Go(u.read)
+	if replaced != nil {
+		_ = replaced.close() // its reader never waits, and its socket buffers nothing
+	}
 	return nil
 }
 
@@ -139,16 +149,24 @@ func (c *cluster) uplinks() []*uplink {
 // send sends, holds or drops an outgoing frame. It never blocks: outside networks lose frames
 // anyway, and a guest must not be held up until the next checkpoint.
 func (u *uplink) send(fr frame.Frame) {
+	use := forOutside
+	if u.isGateway() {
+		if use = u.purposeOf(fr.Data); use == forNobody {
+			return
+		}
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	switch {
 	case u.closed:
 		u.stats.Dropped.Closed++
+	case use == forGateway:
+		u.put(fr)
 	case u.outside == outside.Drop:
 		u.stats.Dropped.Policy++
 	case u.outside == outside.Allow || fr.Epoch < u.durable:
 		// This keeps the sender's order: its earlier frames are no newer, so they are out.
-		u.put(fr)
+		u.letOut(fr)
 	case u.queue.Bytes()+fr.Cost() > u.network.cluster.fabric.cfg.HoldBytes, u.network.cluster.fabric.memory.IsHalfUsed():
 		u.stats.Dropped.Full++
 	default:
@@ -157,11 +175,22 @@ func (u *uplink) send(fr frame.Frame) {
 	}
 }
 
+// letOut sends a frame that the policy allows to leave.
+//
+// Preconditions: mu is held.
+func (u *uplink) letOut(fr frame.Frame) {
+	if u.fenced() {
+		u.stats.Dropped.Policy++
+		return
+	}
+	u.put(fr)
+}
+
 // put writes a frame to the device.
 //
 // Preconditions: mu is held.
 func (u *uplink) put(fr frame.Frame) {
-	if _, err := u.device.Write(fr.Data); err != nil {
+	if err := u.write(fr.Data); err != nil {
 		u.stats.Dropped.Device++
 		return
 	}
@@ -199,7 +228,7 @@ func (u *uplink) releaseSome(epoch uint64, kept []frame.Frame) (_ []frame.Frame,
 	}
 	for range min(u.queue.Len(), releaseBatch) {
 		if fr := u.queue.PopFront(); fr.Epoch < epoch {
-			u.put(fr)
+			u.letOut(fr)
 		} else {
 			kept = append(kept, fr)
 		}

@@ -15,6 +15,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -68,6 +69,8 @@ type Fencer struct {
 	log  hclog.Logger  // immutable
 	wake chan struct{} // buffered 1; receives a value when the orders have changed
 
+	orders atomic.Pointer[[]Order] // those of clusters, for Fenced
+
 	mu       sync.Mutex
 	clusters []*cluster // guarded by mu
 }
@@ -88,6 +91,7 @@ func New(log hclog.Logger) *Fencer { return &Fencer{log: log, wake: make(chan st
 func (f *Fencer) Set(orders []Order) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.orders.Store(new(slices.Clone(orders)))
 	before := f.clusters
 	f.clusters = nil
 	var errs []error
@@ -129,6 +133,15 @@ func (f *Fencer) Isolated() (names []string) {
 		}
 	}
 	return names
+}
+
+// Fenced reports whether the lease of a cluster has expired. It takes no lock, so the switch can ask for
+// each frame that is to leave through a gateway.
+func (f *Fencer) Fenced(cluster string) bool {
+	orders := f.orders.Load()
+	return orders != nil && slices.ContainsFunc(*orders, func(o Order) bool {
+		return o.Cluster == cluster && o.Policy.StateAt(Now()-o.Lease.Begun, o.Lease.TTL) != fencing.Connected
+	})
 }
 
 // Needed reports whether any guest of the orders still exists.

@@ -22,6 +22,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/protocol/api"
 	"fermata/protocol/fencing"
+	"fermata/protocol/subnet"
 )
 
 // openTimeout bounds the wait for another process that still has the file open.
@@ -53,6 +54,8 @@ type Cluster struct {
 	Cards   map[string][]Card `json:"cards,omitempty"`
 	Uplinks []Uplink          `json:"uplinks,omitempty"`
 	Fencing fencing.Policy    `json:"fencing,omitempty"`
+
+	Gateways []subnet.Network `json:"gateways,omitempty"`
 }
 
 // Card is a NIC of a guest on another node.

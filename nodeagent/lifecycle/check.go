@@ -55,7 +55,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	}
 	_, err = k.loading(create)
 	_, pinErr := k.choosePins(create.Guests, create.Cluster)
-	errs := []error{err, pinErr, k.checkRoom(create), k.checkBridges(create)}
+	errs := []error{err, pinErr, k.checkRoom(create), k.checkNetworks(create)}
 	reader, err := k.openImages(ctx, create)
 	errs = append(errs, err)
 	for i, spec := range create.Guests {
@@ -140,8 +140,8 @@ func (k *Keeper) noRoom(cluster string, spec *api.GuestSpec, left uint64) error 
 		spec.Name, cluster, spec.MemoryBytes>>20, k.Host.Node, left>>20)
 }
 
-func (k *Keeper) checkBridges(req *api.CreateGuestsRequest) error {
-	var errs []error
+func (k *Keeper) checkNetworks(req *api.CreateGuestsRequest) error {
+	errs := []error{k.Wire.CheckGateways(req)}
 	for _, bridge := range bridgesOf(req) {
 		_, err := k.Wire.Bridge(bridge)
 		errs = append(errs, err)

@@ -95,7 +95,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err != nil {
 		return err
 	}
-	if err := k.beginIncarnation(c, req); err != nil {
+	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
 	}
 	g, gctx := errgroup.WithContext(ctx)
@@ -237,8 +237,12 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 
 // beginIncarnation journals the incarnation of the cluster that req starts or extends, and connects
 // the cluster to the data plane.
-func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest) error {
+func (k *Keeper) beginIncarnation(ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest) error {
 	policy, err := req.Fencing.Domain()
+	if err != nil {
+		return err
+	}
+	gateways, err := k.Wire.GatewaysOf(req)
 	if err != nil {
 		return err
 	}
@@ -251,7 +255,7 @@ func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest
 				rec.Cards[p.Node] = append(rec.Cards[p.Node], journal.Card{Network: card.Network, MAC: card.Mac})
 			}
 		}
-		rec.Uplinks = uplinksOf(req)
+		rec.Uplinks, rec.Gateways = uplinksOf(req), gateways
 	})
 	if err != nil {
 		return err
@@ -260,7 +264,7 @@ func (k *Keeper) beginIncarnation(c *guest.Cluster, req *api.CreateGuestsRequest
 	if err := k.Wire.JoinCluster(c, req.Epoch); err != nil {
 		return err
 	}
-	return k.Wire.OpenUplinks(c.Record(), nil)
+	return errors.Join(k.Wire.OpenUplinks(c.Record(), nil), k.Wire.StartGateways(ctx, c))
 }
 
 // uplinksOf converts the uplinks of a request for the journal.

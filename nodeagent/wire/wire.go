@@ -27,6 +27,7 @@ type Config struct {
 	Host         *guest.Host
 	Bridges      map[string]string // Linux bridges that clusters may use, by their names in specifications
 	ConsoleBytes int64             // disk space for each output file of a guest while no agent runs
+	Gateways     Gateways
 }
 
 // Wire manages the network connections of a node's guests.
@@ -37,6 +38,8 @@ type Wire struct {
 	Plane   dataplane.Plane   // immutable
 	Process *dataplane.Client // immutable; equal to Plane, or nil if the fabric runs in this process (tests)
 	Fencer  *fencer.Fencer    // immutable; the agent's own
+
+	gateways sync.Mutex // held while gateways are started or forgotten; taken before the locks of Host
 
 	leases   sync.Mutex // held while the fencers get their orders; taken before the locks of Host
 	renewal  Renewal    // the latest; guarded by leases
@@ -207,7 +210,7 @@ func (w *Wire) LeaveCluster(c *guest.Cluster) error {
 	if len(c.Residents()) > 0 {
 		return nil
 	}
-	return ignoreClosed(w.Plane.RemoveCluster(c.Name))
+	return errors.Join(ignoreClosed(w.Plane.RemoveCluster(c.Name)), w.forgetGateways(c.Name))
 }
 
 // LeaveGuest removes the cards of a guest from the data plane.

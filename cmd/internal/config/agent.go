@@ -52,6 +52,10 @@ type Agent struct {
 
 	Bridges map[string]string `yaml:"bridges"`
 
+	NATAllow       []string `yaml:"nat_allow"`
+	NATForJobs     bool     `yaml:"nat_for_jobs"`
+	ForwardAddress string   `yaml:"forward_address"`
+
 	JobsDir    string   `yaml:"jobs_dir"`
 	JobBridges []string `yaml:"job_bridges"`
 }

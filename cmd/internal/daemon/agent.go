@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent"
 	"fermata/nodeagent/admission"
+	"fermata/nodeagent/gateway"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -39,6 +40,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
 		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
 		Jobs: admission.Dir(f.JobsDir), JobBridges: f.JobBridges,
+		Gateway:  gateway.Site{NATAllow: f.NATAllow, NATForJobs: f.NATForJobs, ForwardAddress: f.ForwardAddress},
 		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),
 	}
 	if f.Plaintext {

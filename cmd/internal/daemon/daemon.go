@@ -25,6 +25,7 @@ func Commands(env *app.Env) []*cobra.Command {
 		outlivesAgent(newWatchdogCommand(env)),
 		outlivesAgent(newDataPlaneCommand()),
 		outlivesAgent(newFillerCommand()),
+		outlivesAgent(newGatewayCommand()),
 	}
 }
 

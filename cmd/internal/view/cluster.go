@@ -97,6 +97,8 @@ type NIC struct {
 
 	Drops  map[string]uint64 `json:"drops"`  // frames_dropped by reason
 	Bridge string            `json:"bridge"` // bridge of the node to which the card is connected, if Fermata does not switch its network
+
+	Address string `json:"address,omitempty"` // that the gateway of its network gives it
 }
 
 // OfClusters converts the coordinator's answer, and sorts the clusters by name.
@@ -158,7 +160,7 @@ func ofGuest(m *api.GuestStatus) Guest {
 
 func ofNIC(m *api.NICStatus) NIC {
 	return NIC{
-		Name: m.GetName(), Network: m.GetNetwork(), MAC: m.GetMac(),
+		Name: m.GetName(), Network: m.GetNetwork(), MAC: m.GetMac(), Address: m.GetAddress(),
 		FramesReceived: m.GetFramesReceived(), FramesSent: m.GetFramesSent(),
 		FramesDropped: m.GetFramesDropped(), FramesHeld: m.GetFramesHeld(), FramesSpoofed: m.GetFramesSpoofed(),
 		FramesRecorded: m.GetFramesRecorded(), FramesInjected: m.GetFramesInjected(), Drops: maps.Clone(m.GetDrops()),
@@ -302,6 +304,9 @@ func writeNICs(w io.Writer, guests []Guest) error {
 			network := n.Network
 			if n.Bridge != "" {
 				network += " (bridge " + n.Bridge + ")"
+			}
+			if n.Address != "" {
+				network += " (" + n.Address + ")"
 			}
 			rows.Add(g.Name, n.Name, network, n.MAC, n.FramesReceived, n.FramesSent, n.dropped(), n.FramesHeld, n.FramesRecorded)
 			any = true

@@ -1,0 +1,117 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"syscall"
+
+	"fermata/protocol/subnet"
+)
+
+// Verb is the first argument with which this binary runs Main.
+const Verb = "gateway"
+
+// The descriptors that the process inherits. Those of forwarded ports follow.
+const (
+	wireFD = 3 + iota
+	controlFD
+	firstForwardFD
+)
+
+// maxProcessors bounds the processors that guests can keep busy through one gateway.
+const maxProcessors = 2
+
+// Settings is what the process of a gateway reads from its standard input.
+type Settings struct {
+	Network subnet.Network `json:"network"`
+	Allow   []Rule         `json:"allow"`
+	UID     uint32         `json:"uid"` // 0: the agent's user
+	GID     uint32         `json:"gid"`
+}
+
+// Files are the sockets that the process of a gateway inherits; see Config.
+type Files struct {
+	Wire, Control *os.File
+	Forwards      []*os.File
+}
+
+// Start runs this binary as a gateway, which ends when the other end of its wire is closed. title appears in the
+// list of processes. The caller still owns the files.
+func Start(title string, s Settings, f Files) error {
+	settings, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	// The running binary, even if an upgrade has replaced its file.
+	cmd := exec.Command("/proc/self/exe", Verb, title)
+	cmd.Args[0] = os.Args[0]
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // it gets no signals for the agent's group
+	cmd.Stdin, cmd.Stderr, cmd.Dir = bytes.NewReader(settings), os.Stderr, "/"
+	cmd.Env = []string{} // the agent's may hold the repository's key
+	cmd.ExtraFiles = append([]*os.File{f.Wire, f.Control}, f.Forwards...)
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	go func() { _ = cmd.Wait() }() // it outlives the agent, and reports its own errors
+	return nil
+}
+
+// Main is the main function of the process that Start starts.
+func Main(ctx context.Context, title string) error {
+	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), maxProcessors))
+	g, err := inherited()
+	if err != nil {
+		return fmt.Errorf("gateway of %s, which only an agent can start: %w", title, err)
+	}
+	return g.Run(ctx)
+}
+
+func inherited() (*Gateway, error) {
+	control, err := listenerAt(controlFD)
+	if err != nil {
+		return nil, err
+	}
+	var s Settings
+	if err := json.NewDecoder(os.Stdin).Decode(&s); err != nil {
+		return nil, fmt.Errorf("read settings: %w", err)
+	}
+	// If the node runs out of memory, a gateway is the cheapest process to lose (proc_pid_oom_score_adj(5)).
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+	if s.UID != 0 {
+		err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(s.GID)), syscall.Setuid(int(s.UID)))
+		if err != nil {
+			return nil, fmt.Errorf("become user %d: %w", s.UID, err)
+		}
+	}
+	// os/exec has made the descriptor blocking.
+	if err := syscall.SetNonblock(wireFD, true); err != nil {
+		return nil, err
+	}
+	cfg := Config{Network: s.Network, Allow: s.Allow, Wire: os.NewFile(wireFD, "switch"), Control: control}
+	for i := range s.Network.Forwards {
+		l, err := listenerAt(firstForwardFD + i)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Forwards = append(cfg.Forwards, l)
+	}
+	return New(cfg)
+}
+
+func listenerAt(fd int) (net.Listener, error) {
+	f := os.NewFile(uintptr(fd), "listener")
+	l, err := net.FileListener(f)
+	if err != nil {
+		return nil, err
+	}
+	return l, f.Close()
+}

@@ -1,0 +1,308 @@
+package wire
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/gateway"
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/journal"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/subnet"
+	"fermata/protocol/wait"
+)
+
+const (
+	// gatewayLook is the time between two looks at whether the gateways run.
+	gatewayLook = time.Second
+	// portBudget is how long a gateway that has lost its wire may take to give up its forwarded ports.
+	portBudget = 3 * time.Second
+	portPause  = 20 * time.Millisecond
+)
+
+// Gateways configures the gateways of a node.
+type Gateways struct {
+	Site     gateway.Site
+	UID, GID uint32 // as whom they run; 0: the agent's user
+}
+
+// CheckGateways refuses the gateways of a request if the site does not allow them or a port is in use.
+func (w *Wire) CheckGateways(req *api.CreateGuestsRequest) error {
+	networks, err := w.GatewaysOf(req)
+	if err != nil {
+		return err
+	}
+	var own []subnet.Forward // the cluster's present incarnation gives them up
+	if c := w.Host.Cluster(req.GetCluster()); c != nil {
+		for _, n := range c.Record().Gateways {
+			own = append(own, n.Forwards...)
+		}
+	}
+	for _, n := range networks {
+		for _, f := range n.Forwards {
+			if slices.ContainsFunc(own, func(o subnet.Forward) bool { return o.Listen == f.Listen }) {
+				continue
+			}
+			l, listenErr := w.listenFor(f)
+			if listenErr == nil {
+				listenErr = l.Close()
+			}
+			err = errors.Join(err, listenErr)
+		}
+	}
+	return err
+}
+
+// GatewaysOf returns the gateways of a request, if the site allows them.
+func (w *Wire) GatewaysOf(req *api.CreateGuestsRequest) ([]subnet.Network, error) {
+	networks, err := gateway.NetworksOf(req)
+	ofJob := slices.ContainsFunc(req.GetGuests(), func(g *api.GuestSpec) bool { return g.GetJob() != nil })
+	for _, n := range networks {
+		switch site := w.Gateways.Site; {
+		case n.NAT && len(site.NATAllow) == 0:
+			return nil, fault.New(fault.Denied, "network %s asks for nat, but the agent.yaml of node %s has no nat_allow",
+				n.Name, w.Host.Node)
+		case n.NAT && ofJob && !site.NATForJobs:
+			return nil, fault.New(fault.Denied, "network %s asks for nat, but the agent.yaml of node %s has no nat_for_jobs",
+				n.Name, w.Host.Node)
+		}
+	}
+	return networks, err
+}
+
+// StartGateways starts the gateways of a new incarnation.
+func (w *Wire) StartGateways(ctx context.Context, c *guest.Cluster) error {
+	w.gateways.Lock()
+	defer w.gateways.Unlock()
+	rec := c.Record()
+	for _, n := range rec.Gateways {
+		if err := w.startGateway(ctx, rec, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// KeepGateways replaces gateways that have died, have lost their data plane or have outdated settings, until ctx ends.
+func (w *Wire) KeepGateways(ctx context.Context) {
+	logged := map[string]string{}                           // the latest problem of each cluster
+	_ = wait.Until(ctx, gatewayLook, func() (bool, error) { // fails only if ctx ends
+		for _, c := range w.Host.Clusters() {
+			switch err := w.reviveGateways(ctx, c); {
+			case err == nil:
+				delete(logged, c.Name)
+			case err.Error() != logged[c.Name] && ctx.Err() == nil:
+				logged[c.Name] = err.Error()
+				w.Host.Log.Error("cannot start a gateway, retrying", "cluster", c.Name, "error", err)
+			}
+		}
+		return false, nil
+	})
+}
+
+func (w *Wire) reviveGateways(ctx context.Context, c *guest.Cluster) (err error) {
+	w.gateways.Lock()
+	defer w.gateways.Unlock()
+	if len(c.Guests()) == 0 {
+		return nil
+	}
+	rec := c.Record()
+	for _, n := range rec.Gateways {
+		control, dialErr := w.dialGateway(rec, n)
+		if dialErr == nil {
+			err = errors.Join(err, control.Close())
+			continue
+		}
+		if errors.Is(dialErr, syscall.EAGAIN) { // it is busy
+			continue
+		}
+		startErr := w.startGateway(ctx, rec, n)
+		if startErr == nil {
+			w.Host.Log.Warn("replaced a gateway: its connections are lost", "cluster", c.Name, "network", n.Name)
+		}
+		err = errors.Join(err, startErr)
+	}
+	return err
+}
+
+func (w *Wire) gatewaySettings(n subnet.Network) gateway.Settings {
+	rules, _ := w.Gateways.Site.Rules() // the agent has validated them
+	if !n.NAT {
+		rules = nil
+	}
+	return gateway.Settings{Network: n, Allow: rules, UID: w.Gateways.UID, GID: w.Gateways.GID}
+}
+
+func (w *Wire) gatewayDir(cluster string) string {
+	return filepath.Join(w.Host.StateDir, "gateways", cluster)
+}
+
+// atControl calls use with the address of a gateway's control socket. The name is a digest of everything that the
+// gateway depends on, so one that answers there is up to date. The path leads through a descriptor of the directory,
+// because an address has only 108 bytes (unix(7)).
+func (w *Wire) atControl(rec journal.Cluster, n subnet.Network, use func(*net.UnixAddr) error) error {
+	settings, err := json.Marshal(w.gatewaySettings(n))
+	if err != nil {
+		return err
+	}
+	sum := sha256.Sum256(fmt.Appendln(settings, rec.Epoch, w.Plane.Incarnation(), w.Gateways.Site.ForwardHost()))
+	dir, err := os.Open(w.gatewayDir(rec.Name))
+	if err != nil {
+		return err
+	}
+	path := fmt.Sprintf("/proc/self/fd/%d/%x.sock", dir.Fd(), sum[:8])
+	return errors.Join(use(&net.UnixAddr{Net: "unix", Name: path}), dir.Close())
+}
+
+func (w *Wire) dialGateway(rec journal.Cluster, n subnet.Network) (control *net.UnixConn, err error) {
+	err = w.atControl(rec, n, func(address *net.UnixAddr) (err error) {
+		control, err = net.DialUnix("unix", nil, address)
+		return err
+	})
+	return control, err
+}
+
+// startGateway gives a network a new wire, which ends the gateway on the old one, and starts a gateway on it.
+//
+// Preconditions: gateways is held.
+func (w *Wire) startGateway(ctx context.Context, rec journal.Cluster, n subnet.Network) (err error) {
+	var files gateway.Files
+	defer func() {
+		for _, f := range append(files.Forwards, files.Wire, files.Control) {
+			if f != nil {
+				err = errors.Join(err, f.Close())
+			}
+		}
+		if err != nil {
+			err = fmt.Errorf("start the gateway of network %s: %w", n.Name, err)
+		}
+	}()
+	var near *os.File
+	if near, files.Wire, err = fabric.NewGatewayPair(); err != nil {
+		return err
+	}
+	err = w.Plane.AttachUplink(fabric.UplinkConfig{
+		Cluster: rec.Name, Network: n.Name, Outside: n.Outside, Device: near, Gateway: subnet.Gateway(n.Prefix),
+	})
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, portBudget)
+	defer cancel()
+	for _, forward := range n.Forwards {
+		f, err := w.listenFor(forward)
+		for errors.Is(err, syscall.EADDRINUSE) && wait.For(ctx, portPause) == nil {
+			f, err = w.listenFor(forward)
+		}
+		if err != nil {
+			return err
+		}
+		files.Forwards = append(files.Forwards, f)
+	}
+	if files.Control, err = w.listenForAgent(rec, n); err != nil {
+		return err
+	}
+	return gateway.Start(rec.Name+"/"+n.Name, w.gatewaySettings(n), files)
+}
+
+func (w *Wire) listenForAgent(rec journal.Cluster, n subnet.Network) (f *os.File, err error) {
+	if err := os.MkdirAll(w.gatewayDir(rec.Name), 0o700); err != nil {
+		return nil, err
+	}
+	err = w.atControl(rec, n, func(address *net.UnixAddr) error {
+		_ = os.Remove(address.Name) // if it stays, listening fails
+		l, err := net.ListenUnix("unix", address)
+		if err != nil {
+			return err
+		}
+		l.SetUnlinkOnClose(false)
+		f, err = l.File()
+		return errors.Join(err, l.Close())
+	})
+	return f, err
+}
+
+func (w *Wire) listenFor(forward subnet.Forward) (*os.File, error) {
+	l, err := net.Listen("tcp", net.JoinHostPort(w.Gateways.Site.ForwardHost(), strconv.Itoa(int(forward.Listen))))
+	if err != nil {
+		return nil, fault.WithHint(fault.Wrap(fault.Exists, err, "forward port %d of node %s", forward.Listen, w.Host.Node),
+			"choose another value for listen")
+	}
+	f, err := l.(*net.TCPListener).File()
+	return f, errors.Join(err, l.Close())
+}
+
+// forgetGateways removes the sockets of gateways whose cluster has left the data plane.
+func (w *Wire) forgetGateways(cluster string) error {
+	w.gateways.Lock()
+	defer w.gateways.Unlock()
+	return os.RemoveAll(w.gatewayDir(cluster))
+}
+
+// CardAddress returns the address that a gateway gives a card, or "".
+func CardAddress(rec journal.Cluster, card *api.NICSpec) string {
+	for _, n := range rec.Gateways {
+		for _, h := range n.Hosts {
+			if n.Name == card.GetNetwork() && net.HardwareAddr(h.MAC[:]).String() == card.GetMac() {
+				return h.Address.String()
+			}
+		}
+	}
+	return ""
+}
+
+// DialGuest opens a TCP connection to a port of a guest of this node, on its first card that has a gateway. ctx
+// bounds only the opening. The connection survives checkpoints, and ends with the cluster's incarnation.
+//
+// On error: class unavailable says that a later attempt may succeed. It wraps gateway.ErrRefused or
+// gateway.ErrUnanswered if the guest is the reason.
+func (w *Wire) DialGuest(ctx context.Context, cluster, name string, port uint16) (*net.UnixConn, error) {
+	g, err := w.Host.Find(cluster, name)
+	if err != nil {
+		return nil, err
+	}
+	rec := w.Host.Cluster(cluster).Record()
+	for _, card := range g.Spec.GetNics() {
+		for _, n := range rec.Gateways {
+			if address, known := n.AddressOf(name); known && n.Name == card.GetNetwork() {
+				return w.dialThrough(ctx, rec, n, name, netip.AddrPortFrom(address, port))
+			}
+		}
+	}
+	return nil, fault.WithHint(
+		fault.New(fault.Invalid, "guest %s of cluster %s is on no network with a gateway", name, cluster),
+		"give one of its networks `gateway: true`, and start the cluster anew")
+}
+
+func (w *Wire) dialThrough(
+	ctx context.Context, rec journal.Cluster, n subnet.Network, name string, to netip.AddrPort,
+) (*net.UnixConn, error) {
+	control, err := w.dialGateway(rec, n)
+	if err != nil {
+		return nil, fault.Wrap(fault.Unavailable, err, "the gateway of network %s on node %s is down", n.Name, w.Host.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
+	defer cancel()
+	if err = gateway.Dial(ctx, control, to); err == nil {
+		return control, nil
+	}
+	if errors.Is(err, gateway.ErrUnanswered) {
+		err = fmt.Errorf("%w within %s: the guest is not up, or has not asked for its address by DHCP",
+			err, gateway.DialBudget)
+	}
+	return nil, fault.Wrap(fault.Unavailable, errors.Join(err, control.Close()),
+		"connect to port %d of guest %s (%s)", to.Port(), name, to.Addr())
+}
