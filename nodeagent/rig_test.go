@@ -58,6 +58,7 @@ var _ guest.Machine = (*fakeMachine)(nil)
 func (m *fakeMachine) PID() int                                             { return os.Getpid() }
 func (m *fakeMachine) ConsolePath() string                                  { return filepath.Join(m.dir, "console.log") }
 func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { return nil, nil }
+func (m *fakeMachine) DialConsole(ctx context.Context) (net.Conn, error)    { return m.DialTool(ctx) }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
 func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
 func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }

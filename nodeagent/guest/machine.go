@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 
 	"fermata/protocol/api"
@@ -53,6 +54,8 @@ type Machine interface {
 	Failure(ctx context.Context) (string, error)
 	// ConsolePath returns the file with the guest's console output, or "" if there is none.
 	ConsolePath() string
+	// DialConsole connects to the guest's serial port.
+	DialConsole(ctx context.Context) (net.Conn, error)
 	// LeaveServer makes the machine use the file of a lazy disk directly. If done is false, the caller
 	// tries again later.
 	LeaveServer(ctx context.Context, server string) (done bool, err error)

@@ -42,7 +42,7 @@ func (c Config) arguments() []string {
 		"-chardev", fmt.Sprintf("socket,id=watchdog,fd=%d,server=on,wait=off", watchdogFD),
 		"-qmp", "chardev:watchdog",
 		"-add-fd", fmt.Sprintf("fd=%d,set=%[1]d", c.inheritedFD(inheritedConsole)),
-		"-chardev", fmt.Sprintf("file,id=console,append=on,path=/dev/fdset/%d", c.inheritedFD(inheritedConsole)),
+		"-chardev", c.consoleArgument(),
 	}
 	args = append(args, c.memoryArguments()...)
 	if c.Confine.Sandbox {

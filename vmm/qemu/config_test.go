@@ -107,7 +107,7 @@ func TestConfig_Arguments(t *testing.T) {
 		`{"id":"ram0","mem-path":"/proc/self/fd/12","qom-type":"memory-backend-file","share":true,"size":67108864,"x-use-canonical-path-for-ramblock-id":false}`,
 		"-rtc\nbase=utc,clock=vm",
 		"-global\nICH9-LPC.disable_s3=1",
-		"-add-fd\nfd=13,set=13\n-chardev\nfile,id=console,append=on,path=/dev/fdset/13",
+		"-add-fd\nfd=13,set=13\n-chardev\nsocket,id=console,fd=0,server=on,wait=off,logappend=on,logfile=/dev/fdset/13",
 		"-kernel\n/proc/self/fd/14\n-initrd\n/proc/self/fd/15\n-append\nconsole=ttyS0 quiet",
 		`-add-fd
 fd=9,set=9

@@ -195,7 +195,7 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 	}
 	files = append(files, log)
 	steps.Add(func(context.Context) error { return removeLogs(c) })
-	sockets := []string{c.qmpPath(), c.watchdogPath()}
+	sockets := []string{c.qmpPath(), c.watchdogPath(), c.consoleSocketPath()}
 	for _, p := range c.ports() {
 		sockets = append(sockets, p.path)
 	}
@@ -207,7 +207,7 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 		steps.Add(func(context.Context) error { return removeFiles(path) })
 		files = append(files, f)
 	}
-	order := []*os.File{null, log, log, files[2], files[3]} // qmpFD, watchdogFD
+	order := []*os.File{files[4], log, log, files[2], files[3]} // consoleFD, qmpFD, watchdogFD
 	for _, n := range c.NICs {
 		keep := n.Keep
 		if n.TAP {
@@ -215,7 +215,7 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 		}
 		order = append(order, n.File, keep) // guestFD, keepFD
 	}
-	order = append(order, files[4:]...) // portFD
+	order = append(order, files[5:]...) // portFD
 	layers, opened, err := c.openLayers()
 	files = append(files, opened...)
 	if err != nil {

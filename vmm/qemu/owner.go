@@ -113,7 +113,7 @@ func (o launched) remove() error {
 		return err
 	}
 	return removeFiles(o.QMPPath, o.WatchdogPath, o.Config.agentPath(), o.Config.toolPath(), o.Config.disksPath(),
-		o.Config.migratedPath(), o.Config.migratedPath()+".tmp",
+		o.Config.consoleSocketPath(), o.Config.migratedPath(), o.Config.migratedPath()+".tmp",
 		o.Config.statePath()+".tmp", o.Config.statePath())
 }
 
