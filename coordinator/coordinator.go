@@ -24,6 +24,7 @@ import (
 	"fermata/coordinator/nodeadmin"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/operation"
+	"fermata/coordinator/relay"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -50,6 +51,7 @@ type Coordinator struct {
 	nodes    *nodeconn.Pool
 	deployer *deploy.Deployer
 	status   *status.Reader
+	relay    *relay.Relay
 
 	mu        sync.Mutex
 	present   *leadership // nil unless this coordinator leads; guarded by mu
@@ -116,6 +118,7 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 	if err != nil {
 		return err
 	}
+	c.relay = relay.New(c.store, c.nodes)
 	c.status = status.New(status.Config{Store: c.store, Nodes: c.nodes, Deployer: c.deployer, Archive: c.archive, Clock: c.cfg.Clock, Logger: c.log})
 
 	// The leadership outlives the calls that depend on it. When ctx ends, these calls are

@@ -19,6 +19,7 @@
 //	nodeadmin    cordons, drains and forgets nodes
 //	inventory    knows the nodes and their leases
 //	status       answers queries, on every coordinator
+//	relay        connects callers to ports and consoles of guests
 //	history      records operations and events
 //	site         runs the site's own commands
 //

@@ -383,6 +383,10 @@ func (s *operatorServer) Trace(req *api.TraceRequest, stream grpc.ServerStreamin
 	return s.c.status.Trace(stream.Context(), req, stream.Send)
 }
 
+func (s *operatorServer) Attach(stream grpc.BidiStreamingServer[api.AttachRequest, api.AttachReply]) error {
+	return s.c.relay.Attach(stream)
+}
+
 func (s *registryServer) Register(ctx context.Context, req *api.RegisterRequest) (*api.RegisterReply, error) {
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.RegisterReply, error) {
 		return l.nodes.Register(ctx, req)

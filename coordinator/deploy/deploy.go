@@ -26,6 +26,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/fencing"
+	"fermata/protocol/login"
 )
 
 // Names of the steps in progress events, logs and errors.
@@ -73,6 +74,8 @@ type Incarnation struct {
 	Fence   *api.Fence
 	Disks   api.DiskLoading // when nodes copy the disks of new guests
 	Fencing fencing.Policy
+
+	loginSecret [login.SecretBytes]byte // drawn by Create
 }
 
 // Made is the result of creating guests.
@@ -140,6 +143,7 @@ func (d *Deployer) Status(ctx context.Context, n Node) (*api.NodeInfo, error) {
 func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, progress func(*api.Event)) (Made, error) {
 	made := make([]Made, len(parts))
 	var shared sharing.Check
+	inc.loginSecret = [login.SecretBytes]byte(login.NewSecret())
 	g, gctx := errgroup.WithContext(ctx)
 	for i, p := range parts {
 		g.Go(func() error {
@@ -170,6 +174,9 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 		return made, err
 	}
 	req := requestFor(inc, p, peers)
+	if len(p.Images) == 0 { // restored guests have their keys
+		req.LoginSecret = inc.loginSecret[:]
+	}
 	created := make(map[string]*api.CreateGuestsUpdate, len(p.Guests)) // by guest, because a reopened stream repeats its messages
 	err = nodeconn.Follow(ctx, d.cfg.Create, func(ctx context.Context) (grpc.ServerStreamingClient[api.CreateGuestsUpdate], error) {
 		return client.CreateGuests(ctx, req)

@@ -51,7 +51,7 @@ func concealerOf(ctx context.Context) (concealer, bool) {
 	return concealer{uid: uid}, true
 }
 
-// Stream is the guard's interceptor for streams. All of them begin with one request.
+// Stream is the guard's interceptor for streams. Their first request decides; later ones only carry data.
 func (g Guard) Stream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	c, isJob := concealerOf(stream.Context())
 	if !isJob {
@@ -67,14 +67,17 @@ type guardedStream struct {
 	guard Guard
 	ctx   context.Context
 
+	admitted bool // the first request has passed
+
 	conceal concealer // immutable once the request has arrived
 }
 
 func (s *guardedStream) Context() context.Context { return s.ctx }
 
 func (s *guardedStream) RecvMsg(req any) (err error) {
-	if err = s.ServerStream.RecvMsg(req); err == nil {
+	if err = s.ServerStream.RecvMsg(req); err == nil && !s.admitted {
 		s.ctx, err = s.guard.admit(s.ctx, req)
+		s.admitted = err == nil
 	}
 	if begin, begins := req.(*api.BeginAttemptRequest); begins {
 		s.conceal.known = begin.GetSpecYaml()
@@ -98,6 +101,8 @@ func (g Guard) admit(ctx context.Context, req any) (context.Context, error) {
 		return ctx, nil // their handlers know jobs
 	case *api.GetClusterRequest:
 		cluster = r.GetName()
+	case *api.AttachRequest:
+		cluster = r.GetTarget().GetCluster()
 	case *api.GetCheckpointRequest:
 		cluster, _, _ = record.ParseID(r.GetId()) // no cluster has the empty name
 	case *api.CheckpointRequest, *api.CancelCheckpointRequest, *api.ListCheckpointsRequest, *api.RestartRequest,

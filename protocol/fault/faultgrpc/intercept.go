@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 )
@@ -82,14 +83,14 @@ func (c client) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.Cl
 type clientStream struct {
 	grpc.ClientStream
 	client  client
-	request any // the newest message sent; each of Fermata's streaming calls sends only one
+	request atomic.Pointer[any] // the first message sent; later ones may be sent while another goroutine receives
 }
 
 func (s *clientStream) RecvMsg(m any) error { return s.from(s.ClientStream.RecvMsg(m)) }
 func (s *clientStream) CloseSend() error    { return s.from(s.ClientStream.CloseSend()) }
 
 func (s *clientStream) SendMsg(m any) error {
-	s.request = m
+	s.request.CompareAndSwap(nil, &m)
 	return s.from(s.ClientStream.SendMsg(m))
 }
 
@@ -97,5 +98,9 @@ func (s *clientStream) from(err error) error {
 	if errors.Is(err, io.EOF) {
 		return err
 	}
-	return s.client.from(s.request, err)
+	var request any
+	if first := s.request.Load(); first != nil {
+		request = *first
+	}
+	return s.client.from(request, err)
 }

@@ -1,0 +1,111 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	"fermata/protocol/api"
+	"fermata/protocol/login"
+)
+
+// Conn is the caller's end of a call.
+//
+// Concurrency: one goroutine may read while another writes. Any may call Close and Err.
+type Conn struct {
+	// Keys are set if the target has asked for them.
+	Keys login.Keys
+
+	stream grpc.BidiStreamingClient[api.AttachRequest, api.AttachReply]
+	cancel context.CancelFunc
+	unread []byte // only Read uses it, and ended
+	ended  bool
+
+	mu  sync.Mutex
+	err error // with which the call has failed; guarded by mu
+}
+
+// Dial returns when the guest has accepted the connection. The connection ends with ctx.
+func Dial(ctx context.Context, op api.OperatorClient, target *api.AttachTarget) (_ *Conn, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		if err != nil {
+			cancel()
+		}
+	}()
+	c := &Conn{cancel: cancel}
+	if c.stream, err = op.Attach(ctx); err != nil {
+		return nil, err
+	}
+	// After io.EOF, Recv has the reason.
+	if err := c.stream.Send(&api.AttachRequest{Target: target}); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	first, err := c.stream.Recv()
+	if err == nil && target.GetKeys() {
+		c.Keys, err = login.Parse(first.GetKeys())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Read returns io.EOF when the guest has ended its output, and the error of the call if that has failed.
+func (c *Conn) Read(p []byte) (int, error) {
+	for len(c.unread) == 0 {
+		if c.ended {
+			return 0, io.EOF
+		}
+		reply, err := c.stream.Recv()
+		if err != nil && !errors.Is(err, io.EOF) {
+			c.mu.Lock()
+			c.err = err
+			c.mu.Unlock()
+			return 0, err
+		}
+		c.unread, c.ended = reply.GetData(), err != nil || reply.GetEnd()
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
+
+// Write returns io.EOF if the call has ended. Read then returns the reason.
+func (c *Conn) Write(p []byte) (n int, err error) {
+	for part := range slices.Chunk(p, MaxDataBytes) {
+		if err := c.stream.Send(&api.AttachRequest{Data: part}); err != nil {
+			return n, err
+		}
+		n += len(part)
+	}
+	return n, nil
+}
+
+// CloseWrite ends the guest's input. It counts as writing.
+func (c *Conn) CloseWrite() error { return c.stream.CloseSend() }
+
+// Wait returns when the guest has got all that was written. Call it after CloseWrite, once Read has returned io.EOF.
+func (c *Conn) Wait() error {
+	if _, err := c.stream.Recv(); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
+}
+
+// Close ends the call at once, and may discard data.
+func (c *Conn) Close() error {
+	c.cancel()
+	return nil
+}
+
+// Err returns the error that Read has met, other than io.EOF. Protocols on top of a connection often lose it.
+func (c *Conn) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err
+}
