@@ -1,0 +1,280 @@
+package access
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/wait"
+)
+
+const (
+	// filesAtOnce hides the round trips that each small file takes.
+	filesAtOnce = 8
+	// maxDepth and maxEntries stop a guest that makes up directories without end.
+	maxDepth   = 256
+	maxEntries = 1 << 20
+	// stallTime is how long a copy may stand still before it asks whether the node has paused the guest.
+	stallTime = 5 * time.Second
+)
+
+// Copied counts what a copy has written.
+type Copied struct {
+	Files   int // regular files and symbolic links
+	Bytes   int64
+	Skipped []string // devices, sockets and pipes inside the directories
+}
+
+// CopyIn copies files and directories of this machine to the guest. Like cp -r, it puts them into the directory to if
+// that exists, and otherwise gives the only source that name. It keeps permissions, the times of files, and symbolic
+// links inside directories. A file gets its name when it is complete. progress may be nil.
+func (s *Session) CopyIn(ctx context.Context, from []string, to string, progress func(done, total int64)) (
+	Copied, error,
+) {
+	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
+		c.from, c.to, c.transfer, c.progress = local{}, g, g.upload, progress
+		return c.run(ctx, from, resolve(to))
+	})
+}
+
+// CopyOut is the reverse of CopyIn. The sources may be patterns. The guest cannot make it write outside to.
+func (s *Session) CopyOut(ctx context.Context, from []string, to string, progress func(done, total int64)) (
+	Copied, error,
+) {
+	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
+		c.from, c.to, c.transfer, c.progress = g, local{}, g.download, progress
+		return c.run(ctx, g.expand(from), to)
+	})
+}
+
+func (s *Session) copy(ctx context.Context, run func(context.Context, inGuest, *copier) error) (Copied, error) {
+	var c copier
+	var paused error
+	var watch sync.WaitGroup
+	watching, stop := context.WithCancel(ctx)
+	watch.Go(func() {
+		if paused = s.whenPaused(watching, &c); paused != nil {
+			s.end()
+		}
+	})
+	g, err := s.files(ctx)
+	if err == nil {
+		err = run(ctx, g, &c)
+		_ = g.Close() // every file is closed
+	}
+	stop()
+	if watch.Wait(); err != nil && paused != nil {
+		err = paused
+	}
+	return c.copied, err
+}
+
+// whenPaused returns an error once the node has paused the guest for good, as it does when its own disk is full. It
+// returns nil when ctx ends.
+func (s *Session) whenPaused(ctx context.Context, c *copier) error {
+	for before := int64(-1); wait.For(ctx, stallTime) == nil; {
+		c.mu.Lock()
+		now := c.copied.Bytes
+		c.mu.Unlock()
+		if now != before {
+			before = now
+			continue
+		}
+		cluster, _ := s.op.GetCluster(ctx, &api.GetClusterRequest{Name: s.guest.Cluster}) // the next turn asks again
+		for _, g := range cluster.GetGuests() {
+			if g.GetName() == s.guest.Name && g.GetState() == api.GuestState_GUEST_STATE_PAUSED && g.GetReason() != "" {
+				return fault.WithHint(fault.New(fault.Aborted, "node %s has paused the guest: %s", g.GetNode(), g.GetReason()),
+					"copy again when it runs")
+			}
+		}
+	}
+	return nil
+}
+
+// entry is one file, link or directory to copy.
+type entry struct {
+	from, to string
+	info     fs.FileInfo
+}
+
+// copier makes one copy, in either direction.
+type copier struct {
+	from, to tree
+	transfer func(ctx context.Context, e entry, temporary string, count func(int) error) error
+	progress func(done, total int64)
+	entries  []entry // each directory precedes its contents
+	total    int64
+
+	mu     sync.Mutex
+	copied Copied // guarded by mu
+}
+
+func (c *copier) run(ctx context.Context, from []string, to string) error {
+	if err := c.plan(ctx, from, to); err != nil {
+		return err
+	}
+	// All directories come first. So no link that this copy makes can be the parent of a later file.
+	for _, e := range c.entries {
+		if e.info.IsDir() {
+			if err := c.directory(ctx, e); err != nil {
+				return err
+			}
+		}
+	}
+	group, gctx := errgroup.WithContext(ctx)
+	group.SetLimit(filesAtOnce)
+	for _, e := range c.entries {
+		if !e.info.IsDir() && gctx.Err() == nil {
+			group.Go(func() error { return c.file(gctx, e) })
+		}
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// plan lists all entries, so that a missing source is found before anything is written.
+func (c *copier) plan(ctx context.Context, from []string, to string) error {
+	there, err := c.to.Stat(to)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return c.to.failure(ctx, to, err)
+	}
+	into := err == nil && there.IsDir()
+	sources := map[string]string{} // by destination
+	for _, name := range from {
+		info, err := c.from.Stat(name)
+		if err != nil {
+			return c.from.failure(ctx, name, err)
+		}
+		e := entry{from: name, to: to, info: info}
+		switch base := path.Base(name); {
+		case !info.IsDir() && !info.Mode().IsRegular():
+			return fault.New(fault.Invalid, "%s is neither a file nor a directory", c.from.shown(name))
+		case into && (base == "." || base == ".." || base == "/"):
+			e.to = to + "/." // the contents
+		case into:
+			e.to = below(to, base)
+			if other, taken := sources[e.to]; taken {
+				return fault.New(fault.Invalid, "%s and %s would get the same name", c.from.shown(other), c.from.shown(name))
+			}
+			sources[e.to] = name
+		case len(from) > 1, strings.HasSuffix(to, "/") && !info.IsDir():
+			return fault.WithHint(fault.New(fault.NotFound, "%s: no such directory", c.to.shown(to)), "create it first")
+		}
+		if err := c.walk(ctx, e, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// below does not clean the path, because .. may follow a symbolic link.
+func below(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
+
+func (c *copier) walk(ctx context.Context, e entry, depth int) error {
+	switch mode := e.info.Mode(); {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case depth > maxDepth || len(c.entries) == maxEntries:
+		return fault.WithHint(fault.New(fault.Invalid, "more than %d files, or directories deeper than %d",
+			maxEntries, maxDepth), "copy an archive")
+	case mode.IsRegular():
+		c.total += e.info.Size()
+	case !mode.IsDir() && mode&fs.ModeSymlink == 0:
+		c.copied.Skipped = append(c.copied.Skipped, c.from.shown(e.from))
+		return nil
+	}
+	if c.entries = append(c.entries, e); !e.info.IsDir() {
+		return nil
+	}
+	infos, err := c.from.ReadDir(e.from)
+	if err != nil {
+		return c.from.failure(ctx, e.from, err)
+	}
+	for _, info := range infos {
+		name := info.Name()
+		if name == "" || name == "." || name == ".." || strings.Contains(name, "/") {
+			return fault.New(fault.Invalid, "%s has an entry with the impossible name %q", c.from.shown(e.from), name)
+		}
+		if err := c.walk(ctx, entry{below(e.from, name), below(e.to, name), info}, depth+1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *copier) directory(ctx context.Context, e entry) error {
+	there, err := c.to.Lstat(e.to)
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err == nil && !there.IsDir():
+		return fault.New(fault.Exists, "%s exists, and is not a directory", c.to.shown(e.to))
+	case errors.Is(err, fs.ErrNotExist):
+		if err = c.to.Mkdir(e.to); err == nil {
+			err = c.to.Chmod(e.to, e.info.Mode().Perm()&^0o022|0o700)
+		}
+	}
+	if err != nil {
+		return c.to.failure(ctx, e.to, err)
+	}
+	return nil
+}
+
+// file writes a file or link under a temporary name, and renames it.
+func (c *copier) file(ctx context.Context, e entry) (err error) {
+	// A rename would replace even /dev/null.
+	if there, err := c.to.Lstat(e.to); err == nil && !there.Mode().IsRegular() &&
+		there.Mode().Type() != e.info.Mode().Type() {
+		return fault.WithHint(fault.New(fault.Exists, "%s exists, and is not a regular file", c.to.shown(e.to)),
+			"remove it, or choose another name")
+	}
+	dir, _ := path.Split(e.to)
+	temporary := dir + ".fermata-" + rand.Text()[:12] + ".part"
+	defer func() {
+		if err != nil {
+			_ = c.to.Remove(temporary) // it may not exist, or the connection may be gone
+		}
+	}()
+	if e.info.Mode().IsRegular() {
+		if err := c.transfer(ctx, e, temporary, func(n int) error { return c.count(ctx, 0, n) }); err != nil {
+			return err
+		}
+		err = c.to.Chtimes(temporary, time.Now(), e.info.ModTime())
+	} else {
+		var target string
+		if target, err = c.from.ReadLink(e.from); err != nil {
+			return c.from.failure(ctx, e.from, err)
+		}
+		err = c.to.Symlink(target, temporary)
+	}
+	if err == nil {
+		err = c.to.PosixRename(temporary, e.to)
+	}
+	if err != nil {
+		return c.to.failure(ctx, e.to, err)
+	}
+	return c.count(ctx, 1, 0)
+}
+
+// count records progress, and returns an error if the copy is to end.
+func (c *copier) count(ctx context.Context, files, bytes int) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.copied.Files += files
+	c.copied.Bytes += int64(bytes)
+	if c.progress != nil {
+		c.progress(c.copied.Bytes, max(c.total, c.copied.Bytes)) // a file may grow
+	}
+	return ctx.Err()
+}

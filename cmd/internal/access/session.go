@@ -1,0 +1,149 @@
+package access
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fermata/protocol/api"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+const (
+	// SSHPort is where the sshd of a guest listens.
+	SSHPort = 22
+	// LoginTime limits one attempt to log in.
+	LoginTime = 30 * time.Second
+	// graceTime is how long a session outlasts its context, to end commands and remove unfinished files.
+	graceTime = 3 * time.Second
+)
+
+// errNotSetUp marks the failures of a login that end when a guest has finished booting.
+var errNotSetUp = errors.New("cannot log in")
+
+// Session is a login to a guest.
+//
+// Concurrency: safe for use by several goroutines.
+type Session struct {
+	op     api.OperatorClient
+	guest  Guest
+	conn   *attach.Conn
+	client *ssh.Client
+	end    func()        // ends the call
+	closed chan struct{} // closed when the connection has ended
+}
+
+// Login makes one attempt to log in as user or, if that is empty, as the user of the guest's cloud_init. The session
+// ends soon after ctx.
+func Login(ctx context.Context, op api.OperatorClient, g Guest, user string) (*Session, error) {
+	life, end := context.WithCancel(context.WithoutCancel(ctx))
+	attempt, cancel := context.WithTimeout(ctx, LoginTime)
+	defer cancel()
+	keep := context.AfterFunc(attempt, end)
+	s := &Session{op: op, guest: g, end: end, closed: make(chan struct{})}
+	err := s.open(life, user)
+	if !keep() {
+		err = cmp.Or(ctx.Err(), fault.WithHint(
+			fault.New(fault.Unavailable, "%w: its sshd has not answered for %s", errNotSetUp, LoginTime), s.seeConsole()))
+	}
+	if err != nil {
+		end()
+		return nil, err
+	}
+	go func() {
+		defer close(s.closed)
+		defer context.AfterFunc(ctx, func() { time.AfterFunc(graceTime, end) })()
+		_ = s.client.Wait() // explain finds the reason
+	}()
+	return s, nil
+}
+
+func (s *Session) open(ctx context.Context, user string) (err error) {
+	target := &api.AttachTarget{Cluster: s.guest.Cluster, Guest: s.guest.Name, Port: SSHPort, Keys: true}
+	if s.conn, err = attach.Dial(ctx, s.op, target); err != nil {
+		return err
+	}
+	keys := s.conn.Keys
+	user = cmp.Or(user, keys.User)
+	errHostKey := errors.New("wrong host key")
+	config := &ssh.ClientConfig{
+		User: user, Auth: []ssh.AuthMethod{ssh.PublicKeys(keys.Client())},
+		HostKeyAlgorithms: []string{ssh.KeyAlgoED25519},
+		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
+			if !bytes.Equal(key.Marshal(), keys.Host().PublicKey().Marshal()) {
+				return errHostKey
+			}
+			return nil
+		},
+		// As OpenSSH prefers. The CPU models of guests often lack the instructions for AES.
+		Config: ssh.Config{Ciphers: []string{
+			ssh.CipherChaCha20Poly1305, ssh.CipherAES128GCM, ssh.CipherAES256GCM, ssh.CipherAES128CTR, ssh.CipherAES256CTR,
+		}},
+	}
+	conn, channels, requests, err := ssh.NewClientConn(netConn{s.conn}, s.guest.String(), config)
+	switch {
+	case err == nil:
+		s.client = ssh.NewClient(conn, channels, requests)
+		return nil
+	case errors.Is(err, errHostKey):
+		return fault.WithHint(fault.New(fault.Denied, "%w: its host key is not the cluster's", errNotSetUp),
+			"its image needs cloud-init, which installs the keys; "+s.seeConsole())
+	case strings.Contains(err.Error(), "unable to authenticate"): // the error has no type
+		return fault.WithHint(fault.New(fault.Denied, "%w: it refuses the cluster's key for user %s", errNotSetUp, user),
+			"the key must be in that user's ~/.ssh/authorized_keys, where cloud-init puts it")
+	case s.callError() != nil:
+		return s.callError()
+	default:
+		return fault.WithHint(fault.New(fault.Unavailable, "%w: %s", errNotSetUp, text.Shown(err.Error())), s.seeConsole())
+	}
+}
+
+func (s *Session) seeConsole() string {
+	return "see fermata cluster console " + s.guest.Cluster + " " + s.guest.Name
+}
+
+// Close logs out.
+func (s *Session) Close() error {
+	s.end()
+	<-s.closed
+	return nil
+}
+
+// callError returns why the coordinator or the node has ended the connection, or nil if they have not.
+func (s *Session) callError() error {
+	if err := s.conn.Err(); !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return nil
+}
+
+// explain returns the cause of err, an error of ssh or sftp that may come from a broken connection.
+func (s *Session) explain(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	// A request returns once the connection has proved to be alive or dead.
+	if _, _, broken := s.client.SendRequest("keepalive@openssh.com", true, nil); broken == nil {
+		return err
+	}
+	_ = s.Close()
+	return cmp.Or(s.callError(), fault.WithHint(fault.New(fault.Unknown, "the guest has closed the connection"),
+		s.seeConsole()))
+}
+
+// netConn has the methods that ssh demands but does not need.
+type netConn struct{ *attach.Conn }
+
+func (netConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (netConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (netConn) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
+func (netConn) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
+func (netConn) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }
