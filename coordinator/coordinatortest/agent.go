@@ -72,6 +72,7 @@ type Agent struct {
 	replaced    string                       // firmware that images lack; guarded by mu
 	jobs        []*api.Job                   // guarded by mu
 	missing     string                       // other memory that images lack; guarded by mu
+	loginSecret []byte                       // guarded by mu
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 }
 

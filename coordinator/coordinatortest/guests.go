@@ -133,6 +133,7 @@ func (a *Agent) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStr
 		if err != nil {
 			return err
 		}
+		a.loginSecret = req.GetLoginSecret()
 		if err := a.addGuests(c, req, made); err != nil {
 			return err
 		}
