@@ -12,6 +12,7 @@
 //
 // The work behind them:
 //
+//	access      logins to guests: commands, files and ports
 //	attempt     the course of one attempt of a job, for any batch system
 //	slurm       all that Fermata knows about Slurm
 //	doctor      the checks of a machine

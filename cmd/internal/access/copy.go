@@ -57,6 +57,7 @@ func (s *Session) CopyOut(ctx context.Context, from []string, to string, progres
 }
 
 func (s *Session) copy(ctx context.Context, run func(context.Context, inGuest, *copier) error) (Copied, error) {
+	defer s.enter()()
 	var c copier
 	var paused error
 	var watch sync.WaitGroup

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
+	"time"
 
 	"golang.org/x/crypto/ssh"
 
@@ -47,6 +49,8 @@ func (s *Session) Run(ctx context.Context, command string, stdin io.Reader, stdo
 // Execute returns the exit status of a command, which is 128 plus the number of the signal that has ended it, if any.
 // An error means that the status is unknown. When ctx ends, the command's process group gets SIGTERM.
 func (s *Session) Execute(ctx context.Context, c Command) (status int, err error) {
+	leave := s.enter()
+	defer leave()
 	channel, err := s.client.NewSession()
 	if err != nil {
 		return 0, s.explain(ctx, err)
@@ -54,7 +58,10 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 	defer func() { _ = channel.Close() }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	channel.Stdin, channel.Stdout, channel.Stderr = c.Stdin, orEnd(c.Stdout, cancel), orEnd(c.Stderr, cancel)
+	stdout, stderr := &output{to: c.Stdout, end: cancel}, &output{to: c.Stderr, end: cancel}
+	defer stdout.detach()
+	defer stderr.detach()
+	channel.Stdin, channel.Stdout, channel.Stderr = c.Stdin, stdout, stderr
 	if err := start(channel, c); err != nil {
 		return 0, s.explain(ctx, err)
 	}
@@ -69,9 +76,8 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 		case size := <-resized:
 			_ = channel.WindowChange(size.Rows, size.Columns) // Wait reports a broken connection
 		case <-ctx.Done():
-			_ = channel.Signal(ssh.SIGTERM)
-			_ = channel.Close()
-			<-ended // the caller's writers must not be used after the return
+			leave()
+			s.terminate(channel, ended)
 			return 0, cause(ctx)
 		case err := <-ended:
 			exit, exited := errors.AsType[*ssh.ExitError](err)
@@ -86,6 +92,41 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 			return 0, nil
 		}
 	}
+}
+
+// killAll sends SIGTERM to the process groups of the other children of the sshd that runs it.
+const killAll = `for f in $(grep -l "^PPid:[[:space:]]*$PPID\$" /proc/[0-9]*/status); do ` +
+	`p=${f#/proc/}; p=${p%/status}; [ $p = $$ ] || kill -TERM -$p; done`
+
+// terminate sends SIGTERM to the command of a channel, and gives it a moment to end.
+func (s *Session) terminate(channel *ssh.Session, ended <-chan error) {
+	go func() { // it ends with the session, at the latest
+		_ = channel.Signal(ssh.SIGTERM)
+		// Some versions of OpenSSH, among them 9.2, send no signals for root (session_signal_req in session.c).
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.busy > 0 || s.client.User() != "root" {
+			return
+		}
+		if killer, err := s.client.NewSession(); err == nil {
+			_ = killer.Run("exec " + Quote("sh", "-c", killAll))
+		}
+	}()
+	select {
+	case <-ended:
+	case <-time.After(graceTime):
+	}
+}
+
+// enter counts a command or copy as one that has to go on, until leave is first called.
+func (s *Session) enter() (leave func()) {
+	add := func(n int) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.busy += n
+	}
+	add(1)
+	return sync.OnceFunc(func() { add(-1) })
 }
 
 func start(channel *ssh.Session, c Command) error {
@@ -113,23 +154,29 @@ func cause(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// ending is a writer that ends the command when it fails, because the command would wait for it for ever.
-type ending struct {
-	to  io.Writer
+// output is one stream of a command. If it fails, it ends the command, which would wait for it for ever.
+type output struct {
 	end func(error)
+
+	mu sync.Mutex
+	to io.Writer // nil discards; guarded by mu
 }
 
-func orEnd(w io.Writer, end func(error)) io.Writer {
-	if w == nil {
-		return nil
+func (o *output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.to != nil {
+		if _, err := o.to.Write(p); err != nil {
+			o.to = nil
+			o.end(outputError{err})
+		}
 	}
-	return ending{w, end}
+	return len(p), nil
 }
 
-func (e ending) Write(p []byte) (int, error) {
-	n, err := e.to.Write(p)
-	if err != nil {
-		e.end(outputError{err})
-	}
-	return n, err
+// detach returns when the caller's writer is no longer used.
+func (o *output) detach() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.to = nil
 }

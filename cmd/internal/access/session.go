@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -39,6 +40,9 @@ type Session struct {
 	client *ssh.Client
 	end    func()        // ends the call
 	closed chan struct{} // closed when the connection has ended
+
+	mu   sync.Mutex // also keeps new commands from starting while all are being terminated
+	busy int        // commands and copies that have to go on; guarded by mu
 }
 
 // Login makes one attempt to log in as user or, if that is empty, as the user of the guest's cloud_init. The session

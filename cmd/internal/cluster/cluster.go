@@ -32,6 +32,7 @@ func newClusterCommand(o *operator) *cobra.Command {
 		newClusterListCommand(o),
 		newClusterShowCommand(o),
 		newClusterStartCommand(o),
+		newClusterWaitCommand(o),
 		newClusterStopCommand(o),
 		newClusterDeleteCommand(o),
 		newClusterConsoleCommand(o),

@@ -17,7 +17,7 @@ import (
 )
 
 func newClusterConsoleCommand(o *operator) *cobra.Command {
-	var follow bool
+	var follow, attach bool
 	var offset uint64
 	var raw bool
 	c := &cobra.Command{
@@ -27,20 +27,29 @@ func newClusterConsoleCommand(o *operator) *cobra.Command {
 
 A guest must not be able to command your terminal, so the command removes escape
 sequences and control characters. --raw keeps them. So does --offset if the
-output is not a terminal, because programs count its bytes.`,
+output is not a terminal, because programs count its bytes.
+
+With --attach, you can also type, one person at a time. Ctrl-] or the end of
+standard input detaches. Escape sequences are kept, unless --raw=false.`,
 		Example: `  fermata cluster console demo a
-  fermata cluster console demo a --follow`,
+  fermata cluster console demo a --follow
+  fermata cluster console demo a --attach`,
 		Args:              verb.Names("CLUSTER", "GUEST"),
 		ValidArgsFunction: o.completeGuests,
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx, out := c.Context(), o.Env.Stdout
 			if !c.Flags().Changed("raw") {
-				raw = c.Flags().Changed("offset") && !isTerminal(out)
+				raw = attach || c.Flags().Changed("offset") && !isTerminal(out)
 			}
 			if !raw {
 				out = &filtered{to: out}
 			}
 			o.Env.OnInterrupt("the guests keep running")
+			if attach {
+				return o.call(ctx, "attach to "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
+					return o.attachConsole(ctx, conn, args[0], args[1], out)
+				})
+			}
 			return o.call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
 				req := &api.ConsoleRequest{Cluster: args[0], Guest: args[1], Offset: offset, Follow: follow}
 				stream, err := conn.Console(ctx, req)
@@ -54,6 +63,8 @@ output is not a terminal, because programs count its bytes.`,
 	c.Flags().BoolVarP(&follow, "follow", "F", false, "keep printing new output")
 	c.Flags().BoolVar(&raw, "raw", false, "keep colours and all other escape sequences")
 	c.Flags().Uint64Var(&offset, "offset", 0, "number of `bytes` to skip at the beginning")
+	c.Flags().BoolVar(&attach, "attach", false, "type into the console")
+	c.MarkFlagsMutuallyExclusive("attach", "offset")
 	return c
 }
 

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -41,6 +42,8 @@ type Server struct {
 	Old bool
 	// Silent makes TakeCheckpoint end without a result. Set it before the first call.
 	Silent bool
+
+	guests atomic.Pointer[Guests] // see WithGuests
 
 	mu        sync.Mutex
 	requests  []proto.Message // guarded by mu
