@@ -57,6 +57,8 @@ type Agent struct {
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
 
+	typists sync.Map // its keys are the guests to whose console somebody is attached
+
 	// Set by assemble before anything is served, immutable afterwards.
 	host    *guest.Host
 	storage *storage.Repository

@@ -39,6 +39,11 @@ func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send f
 	if err != nil {
 		return err
 	}
+	return sendConsole(ctx, g, req, nil, send)
+}
+
+// sendConsole does the work of ReadConsole. printed, which may be nil, announces new output.
+func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, printed <-chan struct{}, send func(*api.ConsoleChunk) error) error {
 	if g.Machine.ConsolePath() == "" {
 		return fault.New(fault.Invalid, "guest %s was adopted; its console output goes where its owner has directed it", req.Guest)
 	}
@@ -52,7 +57,7 @@ func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send f
 	}
 	offset := int64(req.Offset)
 	buf := make([]byte, maxChunk)
-	for ended := false; ; {
+	for ended, pause := false, consolePoll; ; {
 		n, at, err := readKept(f, buf, offset)
 		if n > 0 {
 			offset = at + int64(n)
@@ -72,7 +77,10 @@ func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send f
 			return ctx.Err()
 		case <-g.Machine.Exited():
 			ended = true // its last output is still to be read
-		case <-time.After(consolePoll):
+		case <-printed:
+			pause = time.Millisecond // QEMU logs output just after it has announced it
+		case <-time.After(pause):
+			pause = consolePoll
 		}
 	}
 }

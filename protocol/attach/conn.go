@@ -89,7 +89,8 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 // CloseWrite ends the guest's input. It counts as writing.
 func (c *Conn) CloseWrite() error { return c.stream.CloseSend() }
 
-// Wait returns when the guest has got all that was written. Call it after CloseWrite, once Read has returned io.EOF.
+// Wait returns when the guest has got all that was written. Call it once Read has returned io.EOF.
+// Somebody has to call CloseWrite.
 func (c *Conn) Wait() error {
 	if _, err := c.stream.Recv(); !errors.Is(err, io.EOF) {
 		return err

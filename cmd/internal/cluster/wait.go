@@ -43,7 +43,7 @@ up, the error names the guests that are not ready, and the reason.`,
 				if err != nil {
 					return err
 				}
-				if err := o.awaitLogins(ctx, conn, guests, timeout); err != nil {
+				if err := o.waitShown(ctx, conn, guests, timeout); err != nil {
 					return err
 				}
 				names := each(guests, func(g access.Guest) string { return g.Name })
@@ -55,8 +55,8 @@ up, the error names the guests that are not ready, and the reason.`,
 	return o.Follows(c)
 }
 
-// awaitLogins is access.Wait with a display of its progress.
-func (o *operator) awaitLogins(ctx context.Context, conn *remote.Conn, all []access.Guest, limit time.Duration) error {
+// waitShown is access.Wait with a display of its progress.
+func (o *operator) waitShown(ctx context.Context, conn *remote.Conn, all []access.Guest, limit time.Duration) error {
 	display, err := progress.New(ctx, o.Progress, o.Env.Stderr, o.Env.Terminal)
 	if err != nil {
 		return err
