@@ -45,7 +45,7 @@ type networkState struct {
 type uplinkState struct {
 	Device  int // descriptor
 	Outside outside.Policy
-	Gateway netip.Addr
+	Gateway []byte // its IP address; empty: an ordinary uplink
 	Durable uint64
 	Queue   []frame.Frame
 	Stats   UplinkStats
@@ -189,7 +189,7 @@ func (n *network) freeze() (s networkState, err error) {
 		}
 	}
 	if u := n.uplink; u != nil {
-		s.Uplink = &uplinkState{Outside: u.outside, Gateway: u.gateway, Durable: u.durable, Queue: u.queue.All(), Stats: u.snapshot()}
+		s.Uplink = &uplinkState{Outside: u.outside, Gateway: u.gateway.AsSlice(), Durable: u.durable, Queue: u.queue.All(), Stats: u.snapshot()}
 		s.Uplink.Device, err = descriptor.Inheritable(u.device.(*os.File))
 	}
 	return s, err
@@ -269,7 +269,7 @@ func (n *network) resume(s networkState) error {
 		return nil
 	}
 	cfg := UplinkConfig{Cluster: c.name, Network: n.name, Outside: s.Uplink.Outside, Device: os.NewFile(uintptr(s.Uplink.Device), "uplink")}
-	cfg.Gateway = s.Uplink.Gateway
+	cfg.Gateway, _ = netip.AddrFromSlice(s.Uplink.Gateway)
 	if err := errors.Join(frame.Check(s.Uplink.Queue...), c.fabric.AttachUplink(cfg)); err != nil {
 		return err
 	}

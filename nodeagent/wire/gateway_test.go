@@ -163,7 +163,8 @@ func TestGateway_ForwardedPortObeysPolicyAndFence(t *testing.T) {
 	taken, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
 	address := taken.Addr().(*net.TCPAddr)
-	r := newGatewayRig(t, subnet.Network{Outside: outside.Hold, Forwards: []subnet.Forward{{Listen: uint16(address.Port)}}})
+	forwards := []subnet.Forward{{Listen: uint16(address.Port)}}
+	r := newGatewayRig(t, subnet.Network{Outside: outside.Hold, Forwards: forwards})
 	err = r.CheckGateways(&api.CreateGuestsRequest{Cluster: "other", Gateways: []*api.Gateway{{
 		Subnet: "10.77.0.0/16", Outside: api.Outside_OUTSIDE_ALLOW,
 		Hosts:    []*api.GatewayHost{{Guest: "g", Mac: "52:54:00:00:00:01", Address: "10.77.0.10"}},
