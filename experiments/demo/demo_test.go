@@ -10,8 +10,9 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestDemo runs the whole demo. It then runs the control, which omits frames in flight from the
-// checkpoints and must therefore lose datagrams.
+// TestDemo runs the whole demo. Its control takes as long again, and is left to "make demo-control":
+// TestCut_OneNodeIsLate in package trials shows that the canary misses omitted frames, and TestVerdict
+// that the demo then fails.
 func TestDemo(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)
 	image := mustrun.GuestDir(t)
@@ -19,26 +20,21 @@ func TestDemo(t *testing.T) {
 	if err := labrun.Build(t.Context(), fermata); err != nil {
 		t.Fatal(err)
 	}
-	for _, control := range []bool{false, true} {
-		name := map[bool]string{false: "proof", true: "control"}[control]
-		t.Run(name, func(t *testing.T) {
-			dir, err := os.MkdirTemp("", "fermata-demo-") // the paths of sockets must be short
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { os.RemoveAll(dir) })
-			r, err := perform(t.Context(), options{
-				Fermata: fermata, GuestDir: image, Dir: filepath.Join(dir, "lab"), Guests: 4, Quick: true, Control: control,
-			}, t.Output())
-			if err != nil {
-				t.Fatal(err)
-			}
-			var table strings.Builder
-			r.writeTable(&table)
-			t.Log(table.String())
-			if err := r.verdict(control); err != nil {
-				t.Error(err)
-			}
-		})
+	dir, err := os.MkdirTemp("", "fermata-demo-") // the paths of sockets must be short
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	r, err := perform(t.Context(), options{
+		Fermata: fermata, GuestDir: image, Dir: filepath.Join(dir, "lab"), Guests: 4, Quick: true,
+	}, t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var table strings.Builder
+	r.writeTable(&table)
+	t.Log(table.String())
+	if err := r.verdict(false); err != nil {
+		t.Error(err)
 	}
 }

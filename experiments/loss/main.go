@@ -57,7 +57,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 		leastRate := 0
 		if *quick {
 			leastRate = 1 // -quick has no arms that could find the rate
-			o.n, o.arms, o.alone = 4, []arm{restarts, holes}, 8*time.Second
+			o.n, o.arms, o.alone = 4, []arm{restarts}, 8*time.Second
 		}
 		var errs []error
 		for _, f := range []struct {
@@ -237,6 +237,9 @@ func goals(rows []row, rate int) []result.Goal {
 	}
 	if others {
 		all = append(all, result.AtMost("at rates that are not sustained: lost, doubled, reordered, corrupt", 0, faster))
+	}
+	if !slices.ContainsFunc(rows, func(r row) bool { return r.Arm == holes }) { // as with -quick
+		return all
 	}
 	return append(all, result.AtLeast(fmt.Sprintf("%s: lost, doubled, reordered, corrupt", holes), 1, lost))
 }

@@ -20,14 +20,14 @@ func TestRun_Quick(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.NetNS, mustrun.GuestImage)
 	image := mustrun.GuestDir(t)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", image)
-	if len(doc.Rows) != 6 {
-		t.Fatalf("%d rows, want 2 arms of 3 wires", len(doc.Rows))
+	if len(doc.Rows) != 3 {
+		t.Fatalf("%d rows, want one for each wire", len(doc.Rows))
 	}
 	for _, r := range doc.Rows {
 		if r.Checkpoints != 4 || r.Restarts == 0 || r.Sent == 0 || len(r.GapMS) != 6 {
 			t.Errorf("row %+v", r)
 		}
-		if r.Doubled+r.Reordered+r.Corrupt+r.Broken != 0 || r.Arm == restarts && r.Lost != 0 || r.Wire == "tcp" && r.Lost != 0 {
+		if r.Doubled+r.Reordered+r.Corrupt+r.Broken != 0 || r.Lost != 0 {
 			t.Errorf("%s, %s: %d lost, %d doubled, %d reordered, %d corrupt, %d broken", r.Arm, r.Wire, r.Lost, r.Doubled, r.Reordered, r.Corrupt, r.Broken)
 		}
 	}
