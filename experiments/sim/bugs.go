@@ -88,10 +88,31 @@ func mutate(root string) (map[string]string, error) {
 // violation matches the error of a run.
 var violation = regexp.MustCompile(`seed (\d+), time \S+ ([A-Z]\d+):`)
 
+// shortcuts has a seed for each bug that only few seeds show. If a change of the simulation spoils such a
+// seed, the bug is searched like any other, and the result names a new one.
+var shortcuts = map[string]int{
+	"treat a refused commit as an abort after an earlier request was lost": 336,
+	"assume that all clocks run at the same speed":                         450,
+	"count a lease from the arrival of the answer":                         199,
+	"forget the policy of a replaced incarnation":                          3316,
+	"overlook a registration that is on its way":                           4613,
+}
+
 // hunt runs the seeds of a world in the program of buildWithBugs, until one shows the bug. It returns
-// that seed and the invariant, or 0 if there is none.
-func (b bug) hunt(ctx context.Context, program string, w world, seeds int) (seed int, invariant string, err error) {
-	cmd := exec.CommandContext(ctx, program, "-world", w.name, "-seeds", strconv.Itoa(seeds), "-bugs=false")
+// that seed and the invariant, or 0 if there is none. With -quick, it tries the bug's shortcut first.
+func (b bug) hunt(ctx context.Context, program string, w world, o options) (seed int, invariant string, err error) {
+	if shortcut := shortcuts[b.name]; o.quick && shortcut > 0 {
+		seed, invariant, err = b.try(ctx, program, w, "-seed", shortcut)
+		if seed > 0 || err != nil {
+			return seed, invariant, err
+		}
+	}
+	return b.try(ctx, program, w, "-seeds", max(o.seeds, defaultSeeds))
+}
+
+// try is hunt for the seeds that a flag of the program selects with the value n.
+func (b bug) try(ctx context.Context, program string, w world, flag string, n int) (seed int, invariant string, err error) {
+	cmd := exec.CommandContext(ctx, program, "-world", w.name, flag, strconv.Itoa(n), "-bugs=false")
 	cmd.Env = append(os.Environ(), bugVariable+"="+b.name)
 	out, err := cmd.CombinedOutput()
 	if err == nil {

@@ -64,13 +64,14 @@ type options struct {
 	worlds       []world
 	first, seeds int
 	bugs, json   bool
+	quick        bool
 	scratch      string
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
-	quick := fs.Bool("quick", false, "run only 300 seeds without bugs, and as many with each bug as it takes")
+	fs.BoolVar(&o.quick, "quick", false, "run only 300 seeds without bugs, and as many with each bug as it takes")
 	only := fs.String("world", "", "run only this `world`: rounds or supervision")
 	replay := fs.Int("seed", 0, "run only this seed, without bugs; if it fails, shrink it and print its log")
 	fs.IntVar(&o.seeds, "seeds", defaultSeeds, "number of seeds")
@@ -81,7 +82,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		switch {
 		case *replay > 0:
 			o.seeds, o.bugs = 1, false
-		case *quick:
+		case o.quick:
 			o.seeds = 300
 		}
 		o.worlds = slices.DeleteFunc(slices.Clone(worlds), func(w world) bool { return *only != "" && w.name != *only })
@@ -169,7 +170,7 @@ func huntAll(ctx context.Context, o options, note func(string, ...any)) (rows []
 	for _, w := range o.worlds {
 		for _, b := range w.bugs {
 			r := row{World: w.name, Bug: b.name}
-			if r.Seeds, r.Invariant, err = b.hunt(ctx, program, w, max(o.seeds, defaultSeeds)); err != nil {
+			if r.Seeds, r.Invariant, err = b.hunt(ctx, program, w, o); err != nil {
 				return nil, err
 			}
 			note("%s: seed %d violates %s", b.name, r.Seeds, r.Invariant)
