@@ -53,6 +53,7 @@ type arm struct {
 type options struct {
 	n        int
 	length   time.Duration
+	scale    scale
 	json     bool
 	svg      string
 	guestDir string
@@ -60,7 +61,7 @@ type options struct {
 }
 
 func parseOptions(args []string, complaints io.Writer) (options, error) {
-	var o options
+	o := options{scale: fullScale}
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "run one short round: shows that the experiment works, but measures nothing")
@@ -72,7 +73,7 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
-			o.n, o.length = 1, 6*time.Second
+			o.n, o.length, o.scale = 1, 3*time.Second, quickScale
 		}
 		var errs []error
 		if o.n < 1 {
@@ -117,7 +118,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	}
 	doc.Goals = goals(doc.Rows)
 	if o.svg != "" {
-		if err := result.Draw(o.svg, panel(doc.Rows)); err != nil {
+		if err := result.Draw(o.svg, panel(doc.Rows, o.scale)); err != nil {
 			return err
 		}
 	}
@@ -177,8 +178,8 @@ func columns() []result.Column[row] {
 	}
 }
 
-func panel(rows []row) result.Panel {
-	p := result.Panel{Title: "How much slower fixed work gets", Unit: "time, over that without checkpoints", Groups: []string{"512MiB guest"}}
+func panel(rows []row, s scale) result.Panel {
+	p := result.Panel{Title: "How much slower fixed work gets", Unit: "time, over that without checkpoints", Groups: []string{fmt.Sprint(s.memoryMiB, "MiB guest")}}
 	for _, r := range rows {
 		p.Series = append(p.Series, result.Series{Name: r.Arm, Samples: []result.Sample{r.OverNone}})
 	}

@@ -18,24 +18,30 @@ const (
 	mib       = 1 << 20
 	pageBytes = 4 << 10
 
-	// The guest's memory. It rewrites loadMiB all the time and has filled ballastMiB
-	// once. The rest is for its system (see experiments/pause).
-	memoryMiB  = 512
-	loadMiB    = 64
-	ballastMiB = 224
-
 	reportEvery = 50 * time.Millisecond
 	bootBudget  = 10 * time.Minute
 
-	// settle is the rest before each run.
-	settle = 2 * time.Second
-
 	clusterName = "overhead"
+)
+
+// scale says how large and how patient a trial is.
+type scale struct {
+	// The guest's memory. It rewrites loadMiB all the time and has filled ballastMiB
+	// once. The rest is for its system (see experiments/pause).
+	memoryMiB, loadMiB, ballastMiB int
+
+	settle time.Duration // the rest before each run
+}
+
+var (
+	fullScale  = scale{memoryMiB: 512, loadMiB: 64, ballastMiB: 224, settle: 2 * time.Second}
+	quickScale = scale{memoryMiB: 160, loadMiB: 8, settle: 100 * time.Millisecond}
 )
 
 // trial is a lab with one guest that rewrites memory.
 type trial struct {
 	*labrun.Scratch
+	scale
 	console string
 }
 
@@ -45,7 +51,7 @@ func start(ctx context.Context, o options, note func(string, ...any)) (_ *trial,
 	if err != nil {
 		return nil, err
 	}
-	t := &trial{Scratch: lab}
+	t := &trial{Scratch: lab, scale: o.scale}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, t.End())
@@ -57,12 +63,12 @@ func start(ctx context.Context, o options, note func(string, ...any)) (_ *trial,
 	}
 	kernel, initrd := guests.ImageFiles(guestDir)
 	app := guests.Cluster{Count: 1, Work: guests.RunDirty, Tick: time.Second,
-		Writer: guests.Writer{MiB: loadMiB, BallastMiB: ballastMiB, Every: reportEvery}}
+		Writer: guests.Writer{MiB: t.loadMiB, BallastMiB: t.ballastMiB, Every: reportEvery}}
 	if err := app.Validate(); err != nil {
 		return nil, fmt.Errorf("describe guest: %w", err)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "name: %s\nguests:\n  - name: %s\n    accel: tcg\n    memory: %dMiB\n", clusterName, guests.Name(1), memoryMiB)
+	fmt.Fprintf(&b, "name: %s\nguests:\n  - name: %s\n    accel: tcg\n    memory: %dMiB\n", clusterName, guests.Name(1), t.memoryMiB)
 	fmt.Fprintf(&b, "    kernel: %s\n    initrd: %s\n    cmdline: %q\n", kernel, initrd, app.Cmdline(1))
 	note("booting")
 	if err := t.Bring(ctx, clusterName, b.String()); err != nil {
@@ -71,7 +77,7 @@ func start(ctx context.Context, o options, note func(string, ...any)) (_ *trial,
 	t.console = filepath.Join(t.Dir, "nodes", "n1", "state", "guests", clusterName+"."+guests.Name(1), "console.log")
 	return t, labrun.Poll(ctx, bootBudget, "the guest's load to start", func() (bool, error) {
 		written, err := t.written()
-		return written > loadMiB*mib, err
+		return written > uint64(t.loadMiB)*mib, err
 	})
 }
 
@@ -117,7 +123,7 @@ func (t *trial) next(ctx context.Context, beyond uint64) (last, m mark, err erro
 
 // rate measures for length how many bytes per second the guest rewrites.
 func (t *trial) rate(ctx context.Context, length time.Duration) (float64, error) {
-	if err := wait.For(ctx, settle); err != nil {
+	if err := wait.For(ctx, t.settle); err != nil {
 		return 0, err
 	}
 	from, err := t.written()
@@ -203,7 +209,7 @@ func (t *trial) prepare(ctx context.Context, a arm) error {
 			return err
 		}
 	}
-	return wait.For(ctx, settle)
+	return wait.For(ctx, t.settle)
 }
 
 // checkpoint takes a live checkpoint and returns its pause in milliseconds.

@@ -50,7 +50,9 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
-			o.n, o.rounds, o.loads = 1, 1, []load{streaming}
+			light := streaming
+			light.app.Canary.Rate = 15 // leaves the processors to the agents
+			o.n, o.rounds, o.loads = 1, 1, []load{light}
 		}
 		if o.n < 1 || o.rounds < 1 {
 			return errors.New("-n and -rounds: want 1 or more")

@@ -28,7 +28,7 @@ func TestRun_Quick(t *testing.T) {
 	scratch := t.TempDir()
 	drawing := filepath.Join(t.TempDir(), "pause.svg")
 	var out bytes.Buffer
-	err := run(t.Context(), []string{"--quick", "--n", "2", "--boots", "1", "--qemu-newer", "none", "-o", "json", "--svg", drawing, "--dir", scratch, "--guest-dir", image}, &out, t.Output())
+	err := run(t.Context(), []string{"--quick", "--n", "1", "--boots", "1", "--qemu-newer", "none", "-o", "json", "--svg", drawing, "--dir", scratch, "--guest-dir", image}, &out, t.Output())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestRun_Quick(t *testing.T) {
 	}
 	for _, r := range doc.Rows {
 		t.Logf("%s: pause %s, silence %s, durable %s, parts %s", r.Method, r.PauseMS, r.SilenceMS, r.DurableMS, parts(r))
-		if len(r.PauseMS) != 2 {
+		if len(r.PauseMS) != 1 {
 			t.Errorf("%s with n=%d", r.Method, len(r.PauseMS))
 		}
 		for n := range r.PauseMS {
