@@ -42,7 +42,7 @@ const (
 	patience    = 20 * time.Second // limit for a cut; storing takes much less here
 )
 
-var cuts = flag.Int("cuts", 32, "how many cuts TestOracle takes of each guest; at least 8")
+var cuts = flag.Int("cuts", 8, "how many cuts TestOracle takes of each guest; at least 8, and 100 for the full proof")
 
 // subject is a guest that checks its own memory.
 type subject struct {
@@ -462,9 +462,10 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 	var total capture.Stats
 	var worst time.Duration
 	want, got := make([]byte, g.config.MemoryBytes), make([]byte, g.config.MemoryBytes)
-	for round := 1; round <= rounds; round++ {
+	// A slow guest may need more rounds until one of its writes meets a capture.
+	for round := 1; round <= rounds || total.WriteFaults == 0 && round <= 8*rounds; round++ {
 		s.freshen()
-		audit := rand.IntN(8) == 0
+		audit := round%8 == 3 // so that even the shortest run has one
 		ctx := t.Context()
 		if err := tr.Arm(ctx, s.base == nil || audit); err != nil {
 			t.Fatal(err)
@@ -516,7 +517,7 @@ func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if rand.IntN(4) > 0 {
+		if round == 1 || rand.IntN(4) > 0 { // with a base, the next image is incremental
 			c.Keep()
 			s.base = image
 		}

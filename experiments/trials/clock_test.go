@@ -88,7 +88,7 @@ func TestClock_RefusesGuestsWithoutAgent(t *testing.T) {
 // TestClock_AgentDoesNotAnswer: the specification promises a guest agent, but the guest does
 // not run one. The rollback succeeds, and its report names the guest.
 func TestClock_AgentDoesNotAnswer(t *testing.T) {
-	r := newRig(t, 1)
+	r := newWaitingRig(t, 1)
 	r.app.Count = 1
 	r.extra = "  guest_agent: true\n"
 	r.start()

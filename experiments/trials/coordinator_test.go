@@ -26,7 +26,7 @@ type death struct {
 // before it has recovered such a round. The guests must keep running, the checkpoint must be
 // complete or absent, and the next one must succeed. Finally, the test kills the whole lab.
 func TestCoordinator_DiesAtEveryStep(t *testing.T) {
-	r := newRig(t, 2)
+	r := newWaitingRig(t, 2)
 	r.withFailpoints()
 	r.start()
 	r.bring()

@@ -7,6 +7,7 @@
 //
 //   - Live, Coordinator_Dies: Is each checkpoint complete or absent if an agent, the storage or the
 //     coordinator fails at any step?
+//   - MemoryCap -rewrite 1024: Does the agent keep within its memory, however much a guest writes?
 //   - Pause: Is the reported pause the silence that others see on the network?
 //   - Cut: Is each datagram sent before the cut found exactly once at its receiver, and none sent after it,
 //     even with a late node?

@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -190,12 +191,14 @@ func TestLive_AgentHangs(t *testing.T) {
 	}
 }
 
-// TestLive_MemoryCap captures a guest that constantly rewrites 1 GiB of memory, while the agent
+var rewrite = flag.Int("rewrite", 256, "MiB that the guest of TestLive_MemoryCap rewrites; the full proof has 1024")
+
+// TestLive_MemoryCap captures a guest that constantly rewrites most of its memory, while the agent
 // may buffer only 32 MiB.
 func TestLive_MemoryCap(t *testing.T) {
-	r := newLiveRig(t, guests.Writer{MiB: 1024}, "--node-capture", "32")
+	r := newLiveRig(t, guests.Writer{MiB: *rewrite}, "--node-capture", "32")
 	r.app.Count = 1
-	r.memory = "1536MiB"
+	r.memory = fmt.Sprint(*rewrite*3/2+64, "MiB")
 	r.start()
 	r.bring()
 	r.writing(bootBudget)

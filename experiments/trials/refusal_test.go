@@ -19,7 +19,7 @@ import (
 // TestOperator_IsToldWhatIsWrong makes the mistakes of an operator, one after the other. Each
 // must be refused with a message that names it, and the cluster must keep running.
 func TestOperator_IsToldWhatIsWrong(t *testing.T) {
-	r := newRig(t, 2)
+	r := newWaitingRig(t, 2)
 	r.start()
 
 	t.Run("misspelt key", func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -43,10 +44,15 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
+// building is held while a binary is built.
+var building sync.Mutex
+
 // fermataBinary returns the path of a fermata binary with these build tags. The first trial that
 // needs the binary builds it. The tag failpoints adds failpoints.
 func fermataBinary(t *testing.T, tags ...string) string {
 	t.Helper()
+	building.Lock()
+	defer building.Unlock()
 	path := filepath.Join(binaries, strings.Join(append([]string{"fermata"}, tags...), "-"))
 	if _, err := os.Stat(path); err == nil {
 		return path
@@ -92,6 +98,13 @@ func newRig(t *testing.T, nodes int, args ...string) *rig {
 		}
 	})
 	return r
+}
+
+// newWaitingRig is newRig for a trial that mostly waits for time-outs, has idle guests, and does not
+// depend on their speed. Such trials run side by side, after all others.
+func newWaitingRig(t *testing.T, nodes int, args ...string) *rig {
+	t.Parallel()
+	return newRig(t, nodes, args...)
 }
 
 // withFailpoints makes the lab run a binary with failpoints, which arm can set at any time.

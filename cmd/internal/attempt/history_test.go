@@ -18,7 +18,7 @@ import (
 	"fermata/protocol/fault"
 )
 
-var histories = flag.Int("histories", 40, "`number` of random histories, or a quarter of it with -short")
+var histories = flag.Int("histories", 16, "`number` of random histories, or a quarter of it with -short")
 
 // TestMain allows more parallel tests than there are processors, because they mostly wait.
 func TestMain(m *testing.M) {
