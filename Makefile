@@ -81,15 +81,18 @@ check: fmt-check vet lint ## check formatting, vet, linters and quick tests: bef
 
 VET  := $(GO) vet -tags failpoints ./... && $(GO) tool staticcheck ./...
 TEST := FERMATA_MUST_RUN=$(MUST_RUN) $(GO) test -count=1 -timeout 60m -vet=off -p 2
+RACE := CGO_ENABLED=1 $(TEST) -race -tags failpoints
 
-# The static checks use the processor time that the first tests leave.
+# The static checks use the processor time that the first tests leave. Only the race detector needs cgo.
+# Everything else is built like the programs, so that gRPC and etcd are not compiled a third time.
 .PHONY: test
+test: export CGO_ENABLED := 0
 test: setup build ## set up the machine, then run every test; none may be skipped
 	$(say-kvm)
 	@status=0; \
-	{ trap - INT; nice -n 19 $(MAKE) --no-print-directory -k vet lint; } & vet=$$!; \
-	$(TEST) -race -tags failpoints $(RACED) || status=1; \
-	$(TEST) -race -tags failpoints -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
+	{ trap - INT; GOGC=200 nice -n 19 $(MAKE) --no-print-directory -k vet lint; } & vet=$$!; \
+	$(RACE) $(RACED) || status=1; \
+	$(RACE) -short -skip '$(SEQUENTIAL)' $(TWICE) || status=1; \
 	$(TEST) $(PLAIN) || status=1; \
 	wait $$vet || { echo "FAIL: make vet lint"; status=1; }; \
 	$(TEST) -p 1 $(ALONE) || status=1; \
