@@ -24,8 +24,11 @@ func dialOld(t *testing.T, services ...grpc.ServiceDesc) *grpc.ClientConn {
 	for _, service := range services {
 		s.RegisterService(&grpc.ServiceDesc{ServiceName: service.ServiceName}, nil)
 	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
+	served := make(chan struct{})
+	go func() {
+		defer close(served)
+		_ = s.Serve(l) // its failure shows in the calls
+	}()
 	t.Cleanup(func() { s.Stop(); <-served })
 	plaintext := grpc.WithTransportCredentials(insecure.NewCredentials())
 	conn, err := grpc.NewClient(l.Addr().String(), append(faultgrpc.DialOptions(), plaintext)...)
