@@ -3,6 +3,7 @@ package qemu
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -60,7 +61,7 @@ func (c Config) arguments() []string {
 			args = append(args, "-append", c.Cmdline)
 		}
 	}
-	args = append(args, c.diskArguments()...)
+	args = slices.Concat(args, c.flashArguments(), c.generationArguments(), c.diskArguments())
 	for i, n := range c.NICs {
 		backend := "dgram,id=%s,local.type=fd,local.str=%d"
 		if n.TAP {
@@ -123,7 +124,7 @@ func (c Config) devices() []string {
 	if c.PanicDevice {
 		out = append(out, panicDevice)
 	}
-	return out
+	return append(out, c.standardDevices(bus)...)
 }
 
 // panicDevice is on the ISA bus, which both machine families have. Unlike pvpanic-pci, it takes

@@ -13,6 +13,7 @@
 //	ramblock   the location of guest memory
 //	disk       whether disks still answer
 //	served     image files that QEMU reaches through a server at first
+//	firmware   which firmware a disk needs, and where the host keeps it
 //	hardware   the devices of a machine, and those that prevent a checkpoint
 //	probe      the features of a QEMU binary
 //
@@ -29,6 +30,7 @@ import (
 	"fermata/vmm/qcow2"
 	"fermata/vmm/qemu/cpuid"
 	"fermata/vmm/qemu/disk"
+	"fermata/vmm/qemu/firmware"
 	"fermata/vmm/qemu/probe"
 )
 
@@ -108,6 +110,14 @@ type Config struct {
 	// WatchdogDevice adds a timer (Intel 6300ESB) that the guest can start. Unless the guest then resets it
 	// in time, QEMU exits. The timer stands still while the guest is paused.
 	WatchdogDevice bool `json:"watchdog_device,omitempty"`
+
+	// UEFI is the firmware; the zero value is the BIOS of QEMU.
+	UEFI firmware.UEFI `json:"uefi,omitzero"`
+	// Display adds a VGA card, and RNG a source of random numbers.
+	Display bool `json:"display,omitempty"`
+	RNG     bool `json:"rng,omitempty"`
+	// GenerationID, a UUID, adds a device from which the guest reads it. See NewGeneration.
+	GenerationID string `json:"generation_id,omitempty"`
 
 	// Dir holds the sockets, logs and temporary files of this machine. Launch creates it if
 	// it does not exist, but not its parent. Do not put it on a file system that can hang:

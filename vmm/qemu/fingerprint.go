@@ -37,6 +37,9 @@ type Fingerprint struct {
 	InitrdSHA256 string   `json:"initrd_sha256,omitempty"`
 	Cmdline      string   `json:"cmdline,omitempty"`
 
+	// GenerationID is that of Config. It is not compared, because a copy of a guest gets another one.
+	GenerationID string `json:"generation_id,omitempty"`
+
 	// Disks are the disks of an adopted machine. Their images are recorded for exports, and not compared.
 	Disks []blockdev.Disk `json:"disks,omitempty"`
 }
@@ -62,7 +65,8 @@ func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 		VCPUs:        c.VCPUs,
 		Topology:     c.Topology,
 		MemoryBytes:  c.MemoryBytes,
-		Devices:      c.devices(),
+		Devices:      append(c.devices(), c.flashEntries()...),
+		GenerationID: c.GenerationID,
 		KernelSHA256: kernel,
 		InitrdSHA256: initrd,
 		Cmdline:      c.Cmdline,

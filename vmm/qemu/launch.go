@@ -234,6 +234,12 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 		return nil, err
 	}
 	order = append(order, blocks...) // inheritedBlock
+	flashes, err := c.openFlashes()
+	files = append(files, flashes...)
+	if err != nil {
+		return nil, err
+	}
+	order = append(order, flashes...)
 	proc, err := c.startProcess(order, steps)
 	if err != nil {
 		return nil, err

@@ -13,13 +13,14 @@ import (
 )
 
 // Like returns c for a machine into which a guest is restored. The machine follows the saved one wherever c leaves a
-// choice: in its accelerator, in the features of its CPU model, and in its panic device.
+// choice: in its accelerator, in the features of its CPU model, and in its panic device. It also has the firmware
+// and the standard devices of the saved one.
 func (c Config) Like(saved Fingerprint) Config {
 	if c.Accel == Auto || c.Accel == "" {
 		c.Accel = saved.Accel
 	}
 	c.SavedGap, c.PanicDevice = saved.gap(), saved.HasPanicDevice()
-	return c
+	return c.withDevicesOf(saved)
 }
 
 func (d Fingerprint) gap() cpuid.Gap { return cpuid.Gap{Words: d.CPUMissing, Names: d.CPULacks} }
