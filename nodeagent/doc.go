@@ -18,6 +18,7 @@
 //	pacer       throttles storing while guests lack processors
 //	pinning     chooses processors and NUMA nodes for pinned guests
 //	hooks       runs a guest's commands and freezes its file systems around a cut
+//	seed        makes the disk from which cloud-init configures a guest
 //	diskmatch   compares the disks of an adopted QEMU with a checkpoint
 //	fabric      is the Ethernet switch between guests
 //	fencer      isolates or ends guests whose lease has expired

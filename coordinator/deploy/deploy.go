@@ -185,7 +185,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 			created[u.GetGuest()] = u
 		}
 		progress(&api.Event{
-			Step: StepCreate, Node: p.Node.Name, Guest: u.GetGuest(),
+			Step: StepCreate, Node: p.Node.Name, Guest: u.GetGuest(), Text: u.GetUnbootable(),
 			DoneBytes: u.GetDoneBytes(), TotalBytes: u.GetTotalBytes(),
 		})
 	})

@@ -106,7 +106,8 @@ func (g Guard) admit(ctx context.Context, req any) (context.Context, error) {
 	case *api.GetCheckpointRequest:
 		cluster, _, _ = record.ParseID(r.GetId()) // no cluster has the empty name
 	case *api.CheckpointRequest, *api.CancelCheckpointRequest, *api.ListCheckpointsRequest, *api.RestartRequest,
-		*api.SetScheduleRequest, *api.ConsoleRequest, *api.TraceRequest, *api.ReadHistoryRequest:
+		*api.SetScheduleRequest, *api.ConsoleRequest, *api.TraceRequest, *api.ReadHistoryRequest,
+		*api.ScreenshotRequest:
 		cluster = r.(interface{ GetCluster() string }).GetCluster()
 	default:
 		return ctx, fault.New(fault.Denied, "a job may not make this call; only operators may")

@@ -77,7 +77,7 @@ func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte
 	// Do not retry. If the first attempt succeeded unnoticed, a second one would return
 	// "exists", so report the unknown outcome to the caller.
 	return r.Store.CreateCluster(ctx, r.Term.Fence(), store.Cluster{
-		Name: name, Spec: canonical, Created: created, State: api.ClusterState_CLUSTER_STATE_STOPPED,
+		Name: name, Spec: canonical, Created: created, State: api.ClusterState_CLUSTER_STATE_STOPPED, StandardDevices: true,
 	})
 }
 

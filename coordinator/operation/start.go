@@ -92,6 +92,9 @@ func (s *start) choose(ctx context.Context) error {
 			return err
 		}
 	}
+	if getsStandardDevices(c, s.up.Seen.Usable()) {
+		guests.AddStandardDevices()
+	}
 	if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {
 		return err
 	}

@@ -26,6 +26,8 @@ type key struct {
 	machine func(is, held *Guest) string
 	// feature is what an agent must report to run a guest that has the key; empty: all agents know it.
 	feature string
+	// unused, if set, reports whether the guest has a value of the key that needs no feature.
+	unused  func(*Guest) bool
 	adopted bool // an adopted guest may have it
 }
 
@@ -116,6 +118,16 @@ var guestTable = []key{
 		func(a *api.GuestSpec) *bool { return &a.GuestTool }),
 	device("watchdog_device", "watchdog device", func(g *Guest) *bool { return &g.WatchdogDevice },
 		func(a *api.GuestSpec) *bool { return &a.WatchdogDevice }).needs(api.FeatureWatchdogDevice),
+	plain("firmware", place.firmware, func(g *Guest) *string { return &g.Firmware },
+		func(a *api.GuestSpec) *string { return &a.Firmware }).needs(api.FeatureBoot),
+	standard("display", func(g *Guest) *Choice { return &g.Display }, func(a *api.GuestSpec) *bool { return &a.Display }),
+	standard("rng", func(g *Guest) *Choice { return &g.RNG }, func(a *api.GuestSpec) *bool { return &a.Rng }),
+	standard("vmgenid", func(g *Guest) *Choice { return &g.VMGenID }, func(a *api.GuestSpec) *bool { return &a.Vmgenid }),
+	{
+		name: "cloud_init", feature: api.FeatureBoot, send: sendCloudInit,
+		read:  func(t *template, p place) { t.guestBase.CloudInit = decodeCloudInit(p) },
+		write: written(func(g *Guest) *CloudInit { return g.CloudInit }),
+	},
 	{
 		name: "hooks", feature: api.FeatureHooks,
 		read:  func(t *template, p place) { t.guestBase.Hooks = decodeHooks(p) },
@@ -223,7 +235,7 @@ var (
 // UnknownTo returns the keys of the guest that an agent with these features does not know.
 func (g *Guest) UnknownTo(features []string) (keys []string) {
 	for _, k := range guestTable {
-		if k.feature == "" || slices.Contains(features, k.feature) {
+		if k.feature == "" || slices.Contains(features, k.feature) || k.unused != nil && k.unused(g) {
 			continue
 		}
 		if value, _ := k.write(g); value != nil { // Encode reports errors

@@ -146,6 +146,10 @@ type Guest struct {
 	WatchdogDevice bool   // the guest has a device that ends it if it hangs
 	Hooks          *Hooks // nil: none; shared between guests
 
+	Firmware              string     // bios or uefi; empty: what the disks need
+	Display, RNG, VMGenID Choice     // see Spec.AddStandardDevices
+	CloudInit             *CloudInit // nil: no seed; shared between guests
+
 	Topology  Topology
 	Pin       bool // each vCPU has a processor of the node to itself, and memory is on the same NUMA node
 	HugePages bool // it runs only on nodes whose guests get huge pages

@@ -143,6 +143,9 @@ func (t *template) check(at place) {
 	if t.guestBase.Hooks != nil && !t.guestBase.GuestAgent {
 		at.problem("hooks need guest_agent: true")
 	}
+	if t.guestBase.CloudInit != nil && len(t.disks) == maxDisks {
+		at.problem("with cloud_init, a guest has at most %d disks, because its seed is one, too", maxDisks-1)
+	}
 	if t.kernel.text == "" && !t.kernel.bad {
 		if t.initrd.text != "" {
 			t.initrd.at.problem("an initrd needs a kernel")

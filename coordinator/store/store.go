@@ -73,6 +73,10 @@ type Cluster struct {
 	Reliability Reliability
 	Job         Job
 	Completed   Completions
+
+	// StandardDevices says that its guests boot with the devices of spec.Spec.AddStandardDevices. Clusters that
+	// earlier versions have created keep their machines.
+	StandardDevices bool
 }
 
 // AssignedNodes returns the nodes in Assignments, each once, sorted by name.

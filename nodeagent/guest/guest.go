@@ -34,6 +34,8 @@ type Guest struct {
 	Origin   Origin
 	Pinning  qemu.Pinning
 
+	Unbootable string // why its firmware finds nothing to boot; known only to the agent that has launched it
+
 	Bases          hostfile.Bases  // images below the guest's disks
 	ExcludedMemory *ExcludedMemory // nil until Machine is set
 	Hooks          *hooks.Hooks    // every complete guest has them
@@ -58,8 +60,8 @@ const (
 )
 
 // BootFiles are the paths from which QEMU loads a kernel and its RAM disk. They are empty if the
-// guest boots from a disk.
-type BootFiles struct{ Kernel, Initrd string }
+// guest boots from a disk. Seed is the disk for cloud-init, or empty.
+type BootFiles struct{ Kernel, Initrd, Seed string }
 
 // CheckName refuses an invalid name of a cluster, guest, card or disk. Names become file names and
 // link labels. what is the kind of object, for the error.

@@ -33,6 +33,7 @@ type builder struct {
 	reader  *repository.Reader // nil if nothing comes from the repository
 	packs   []string           // of reader
 	loading api.DiskLoading
+	secret  []byte // from which the keys in a new seed follow
 	updates *reporter
 
 	tracked *member.Restored // nil unless the writes to restored memory are tracked
@@ -122,6 +123,9 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err := b.placeFiles(ctx); err != nil {
 		return err
 	}
+	if err := b.placeSeed(ctx); err != nil {
+		return err
+	}
 	disks, err := b.placeDisks(ctx)
 	defer k.Files.CloseDisks(disks)
 	if err != nil {
@@ -136,6 +140,8 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if b.image != nil {
 		cfg = cfg.Like(b.saved)
 		cfg.Incoming = true
+	} else if cfg.UEFI, err = b.chooseFirmware(ctx, disks); err != nil {
+		return err
 	}
 	if err := k.Jobs.AddGuest(g.Spec.Job, memDir); err != nil {
 		return err
@@ -148,7 +154,7 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err := k.joinJob(g); err != nil {
 		return err
 	}
-	if err := launched.Pin(ctx); err != nil {
+	if err := errors.Join(launched.Pin(ctx), explainSilence(g)); err != nil {
 		return err
 	}
 	return k.Wire.Belongs(g)
@@ -174,7 +180,8 @@ func (k *Keeper) machineConfig(g *guest.Guest, disks []qemu.Disk, cards []qemu.N
 		Accel: qemu.Accel(g.Spec.Accel), Machine: g.Spec.Machine, CPU: g.Spec.Cpu,
 		MemoryBytes: g.Spec.MemoryBytes, VCPUs: int(g.Spec.Vcpus), Topology: topologyOf(g.Spec), Pinning: g.Pinning,
 		Kernel: g.Boot.Kernel, Initrd: g.Boot.Initrd, Cmdline: g.Spec.Cmdline,
-		Disks: disks, NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
+		Display: g.Spec.Display, RNG: g.Spec.Rng, GenerationID: generationID(g.Spec),
+		Disks: withSeed(disks, g), NICs: cards, GuestAgent: g.Spec.GuestAgent, ToolPort: toolPort(g.Spec), PanicDevice: true,
 		WatchdogDevice: g.Spec.WatchdogDevice,
 		Dir:            g.Dir, MemoryDir: memDir, Info: &k.QEMU, Confine: k.Jail.of(g.Cluster, g.Spec),
 		AnonymousRAM: k.AnonymousRAM,

@@ -253,6 +253,7 @@ func (c *guestCheck) machine(ctx context.Context) error {
 	if c.spec.Initrd != "" || storage.Find(c.image, storage.KindBootFile, storage.BootInitrd) != nil {
 		g.Boot.Initrd = filepath.Join(g.Dir, storage.BootInitrd)
 	}
+	g.Boot.Seed = seedPath(g, c.image)
 	var disks []qemu.Disk
 	for _, d := range c.spec.Disks {
 		disks = append(disks, diskOf(g, d))

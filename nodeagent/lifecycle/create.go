@@ -100,7 +100,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	for _, b := range builders {
-		b.reader, b.packs, b.loading = reader, req.Packs, loading
+		b.reader, b.packs, b.loading, b.secret = reader, req.Packs, loading, req.LoginSecret
 		g.Go(func() error {
 			build := b.make
 			if b.image.GetPoweredOff() {
@@ -175,7 +175,7 @@ func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
 		return &api.CreateGuestsUpdate{Guest: g.Spec.Name, Created: true}
 	}
 	return &api.CreateGuestsUpdate{
-		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected,
+		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected, Unbootable: g.Unbootable,
 		FirmwareReplaced: g.Lacked.Replaced, MemoryMissing: g.Lacked.Missing,
 		Storage: guest.StorageUses(g.Machine.State().Fingerprint),
 	}

@@ -115,7 +115,7 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 	g := &guest.Guest{
 		Cluster: rec.Cluster, Spec: spec, Dir: k.Host.Dir(rec.Cluster, rec.Name), Epoch: cmp.Or(rec.Epoch, c.Record().Epoch), Lacked: rec.Lacked,
 	}
-	g.Boot = guest.BootFiles{Kernel: state.Config.Kernel, Initrd: state.Config.Initrd}
+	g.Boot = guest.BootFiles{Kernel: state.Config.Kernel, Initrd: state.Config.Initrd, Seed: seedOf(state.Config)}
 	g.Process, g.Origin, g.Pinning = state, guest.Inherited, state.Config.Pinning
 	log := k.Host.Log.With("cluster", rec.Cluster, "guest", rec.Name)
 	ctx, cancel := context.WithTimeout(ctx, attachBudget)

@@ -24,8 +24,16 @@ type storedBase struct {
 	epoch uint64 // of the last round that has included it
 }
 
-// includeBases adds the base images that a guest's disks have in the repository to its image.
+// includeBases adds the base images that a guest's disks have in the repository to its image, and the
+// content of its seed disk.
 func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *api.GuestImage, meter *storage.Meter) error {
+	if g.Boot.Seed != "" && !image.PoweredOff {
+		seed, err := s.putFile(ctx, storage.KindBootFile, storage.BootSeed, g.Boot.Seed)
+		if err != nil {
+			return err
+		}
+		image.Objects = append(image.Objects, seed)
+	}
 	for _, d := range g.Spec.Disks {
 		if d.ImageContent == nil {
 			continue

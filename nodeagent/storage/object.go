@@ -23,6 +23,7 @@ const (
 const (
 	BootKernel = "kernel"
 	BootInitrd = "initrd"
+	BootSeed   = "seed"
 )
 
 // Find returns the object of an image with the given kind and name, or nil if there is none.

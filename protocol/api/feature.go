@@ -2,6 +2,7 @@ package api
 
 // The entries of NodeInfo.Features. Each says which fields the agent knows.
 const (
+	FeatureBoot           = "boot"            // firmware, display, rng, vmgenid and cloud_init of GuestSpec
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
@@ -17,6 +18,7 @@ const (
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
 	return []string{
+		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
 	}

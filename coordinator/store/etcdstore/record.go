@@ -39,6 +39,8 @@ type clusterRecord struct {
 	Reliability store.Reliability  `json:"reliability,omitzero"`
 	Job         store.Job          `json:"job,omitzero"`
 	Completed   store.Completions  `json:"completed,omitempty"`
+
+	StandardDevices bool `json:"standard_devices,omitempty"`
 }
 
 type checkpointsRecord struct {
@@ -105,6 +107,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
 		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
+		StandardDevices: c.StandardDevices,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -136,6 +139,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
 		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
+		StandardDevices: r.StandardDevices,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

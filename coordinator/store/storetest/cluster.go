@@ -87,7 +87,7 @@ func clusterChange(t *testing.T, e Environment) {
 		c.Desired, c.Fencing, c.Replaced = api.ClusterState_CLUSTER_STATE_RUNNING, 2, 1
 		c.Lineage = store.Lineage{Oldest: 1, Origin: 2, Begun: someTime}
 		c.Recovery = store.Recovery{Attempts: 1, Tried: someTime, Phase: store.Pending, Failure: "lost", Noticed: someTime, Refused: someTime, Reason: "no room"}
-		c.Reliability = store.Reliability{Failures: 3, Uptime: time.Hour}
+		c.Reliability, c.StandardDevices = store.Reliability{Failures: 3, Uptime: time.Hour}, true
 		c.Job = store.Job{UID: 1000, ID: "7", Attempt: 5, After: 4, Ended: someTime, Void: true, Oldest: 3}
 		c.Completed = store.Completions{{ID: "stop-1"}, {ID: "restart-2", Checkpoint: 2}}
 	}

@@ -1,0 +1,86 @@
+// Package seed makes the disk from which cloud-init configures a guest: an ISO 9660 image for its data source NoCloud.
+package seed
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/kdomanski/iso9660"
+
+	"fermata/protocol/api"
+	"fermata/protocol/login"
+)
+
+// label is the name of the volume by which cloud-init finds a seed.
+const label = "cidata"
+
+// maxFileBytes bounds a file that ReadFile returns. No file of a seed comes close.
+const maxFileBytes = 1 << 20
+
+// Write creates the seed of a guest at path. It holds the private keys of the cluster, so only its owner can read it.
+func Write(path, cluster string, guest *api.GuestSpec, keys login.Keys) error {
+	if err := write(path, cluster, guest, keys); err != nil {
+		return fmt.Errorf("make the seed for cloud-init: %w", err)
+	}
+	return nil
+}
+
+func write(path, cluster string, guest *api.GuestSpec, keys login.Keys) (err error) {
+	files, err := filesOf(cluster, guest, keys)
+	if err != nil {
+		return err
+	}
+	w, err := iso9660.NewWriter()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, w.Cleanup()) }()
+	for name, content := range files {
+		if err := w.AddFile(bytes.NewReader(content), name); err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(w.WriteTo(f, label), f.Close())
+}
+
+// ReadFile returns a file in the root of the seed at path.
+func ReadFile(path, name string) (content []byte, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if content, err = readFile(f, name); err != nil {
+		return nil, fmt.Errorf("read %s in %s: %w", name, path, err)
+	}
+	return content, nil
+}
+
+func readFile(seed io.ReaderAt, name string) ([]byte, error) {
+	image, err := iso9660.OpenImage(seed)
+	if err != nil {
+		return nil, err
+	}
+	root, err := image.RootDir()
+	if err != nil {
+		return nil, err
+	}
+	files, err := root.GetChildren()
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range files {
+		if f.Name() == name && !f.IsDir() {
+			return io.ReadAll(io.LimitReader(f.Reader(), maxFileBytes))
+		}
+	}
+	return nil, fs.ErrNotExist
+}

@@ -1,0 +1,98 @@
+package seed
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"mime"
+	"mime/multipart"
+	"net/mail"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fermata/protocol/api"
+	"fermata/protocol/login"
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// partsOf returns the texts in a MIME archive.
+func partsOf(t *testing.T, archive []byte) (texts []string) {
+	t.Helper()
+	message, err := mail.ReadMessage(bytes.NewReader(archive))
+	check(t, err)
+	_, params, err := mime.ParseMediaType(message.Header.Get("Content-Type"))
+	check(t, err)
+	for r := multipart.NewReader(message.Body, params["boundary"]); ; {
+		part, err := r.NextPart()
+		if errors.Is(err, io.EOF) {
+			return texts
+		}
+		check(t, err)
+		text, err := io.ReadAll(base64.NewDecoder(base64.StdEncoding, part))
+		check(t, err)
+		texts = append(texts, string(text))
+	}
+}
+
+func TestWrite(t *testing.T) {
+	const script = "#!/bin/sh\necho 'grüß \"dich\"' ${HOME}\n"
+	guest := &api.GuestSpec{
+		Name:      "007",
+		Nics:      []*api.NICSpec{{Name: "mpi", Mac: "02:00:00:00:00:01"}, {Name: "lan", Mac: "02:00:00:00:00:02"}},
+		CloudInit: &api.CloudInit{SshKeys: []string{"ssh-ed25519 own"}, UserData: script, DhcpCards: []string{"lan"}},
+	}
+	keys := login.Keys{User: "alice", Secret: login.NewSecret()}
+	path := filepath.Join(t.TempDir(), "seed")
+	check(t, Write(path, "sim", guest, keys))
+	read := func(name string) []byte {
+		content, err := ReadFile(path, name)
+		check(t, err)
+		return content
+	}
+	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("others can read the keys: %v, %v", info, err)
+	}
+	if !bytes.Equal(read(login.SeedFile), keys.Marshal()) {
+		t.Error("the seed has other keys")
+	}
+	if meta := string(read("meta-data")); !strings.Contains(meta, `"local-hostname":"007"`) {
+		t.Errorf("meta-data: %s", meta)
+	}
+	var n network
+	check(t, json.Unmarshal(read("network-config"), &n))
+	if len(n.Cards) != 2 || n.Cards[0].Subnets[0].Type != "manual" || n.Cards[1].Subnets[0].Type != "dhcp4" {
+		t.Errorf("network: %+v", n)
+	}
+	parts := partsOf(t, read("user-data"))
+	if len(parts) != 2 || parts[0] != script {
+		t.Fatalf("%d parts, the first is %q", len(parts), parts[0])
+	}
+	var c config
+	check(t, json.Unmarshal([]byte(strings.TrimPrefix(parts[1], "#cloud-config\n")), &c))
+	if u := c.Users[1]; u.Name != "alice" || !slices.Equal(u.Keys, []string{keys.ClientPublic(), "ssh-ed25519 own"}) {
+		t.Errorf("user %+v", u)
+	}
+	if _, err := ReadFile(path, "vendor-data"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("missing file: %v", err)
+	}
+}
+
+// A cluster that boots from the saved disk of its namesake must get its own keys.
+func TestInstanceID_ChangesWithTheKeys(t *testing.T) {
+	id := func() string { return instanceID("sim", "g1", login.Keys{User: "root", Secret: login.NewSecret()}) }
+	if first := id(); first == id() {
+		t.Errorf("two clusters have the ID %s", first)
+	}
+}
