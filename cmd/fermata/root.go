@@ -112,7 +112,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op := &verb.Operator{Env: env}
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
-	inGroup(root, groupOperate, repo.ImageCommand(op), repo.Command(op))
+	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))
 	inGroup(root, groupMachine, machine.Commands(env)...)

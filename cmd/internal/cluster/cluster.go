@@ -36,6 +36,7 @@ func newClusterCommand(o *operator) *cobra.Command {
 		newClusterStopCommand(o),
 		newClusterDeleteCommand(o),
 		newClusterConsoleCommand(o),
+		newClusterScreenshotCommand(o),
 		newClusterPolicyCommand(o),
 	)
 }

@@ -18,6 +18,7 @@ import (
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 )
 
 // operator calls the coordinator for the commands of this package.
@@ -28,6 +29,7 @@ type operator struct{ *verb.Operator }
 func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command {
 	op := &operator{o}
 	return []*cobra.Command{
+		newUpCommand(op),
 		newClusterCommand(op),
 		newAdoptCommand(op),
 		newReleaseCommand(op),
@@ -78,7 +80,13 @@ func (o *operator) follow(ctx context.Context, open func(context.Context) (grpc.
 	}
 	defer display.Close()
 	defer o.Env.RedirectNotices(display)()
-	event, err := remote.Result(stream, display.Event)
+	event, err := remote.Result(stream, func(e *api.Event) {
+		if strings.HasPrefix(e.GetText(), api.NothingToBoot) { // must outlast the display
+			o.Env.Notice("warning: guest %s: %s", text.Shown(e.GetGuest()), text.Shown(e.GetText()))
+			return
+		}
+		display.Event(e)
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -24,10 +24,11 @@ import (
 )
 
 // ImageCommand returns the command "image" with its subcommands.
-func ImageCommand(op *verb.Operator) *cobra.Command {
+func ImageCommand(op *verb.Operator, take Checkpointer) *cobra.Command {
 	o := &operator{op}
 	return verb.Group("image", "Keep base images of disks in the repository",
 		newImageAddCommand(o),
+		newImageSaveCommand(o, take),
 		newImageListCommand(o),
 		newImageShowCommand(o),
 		newImageVerifyCommand(o),

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 
 	"fermata/coordinator/spec"
@@ -31,7 +32,7 @@ type Content interface {
 
 // Options names a disk in a checkpoint.
 type Options struct {
-	Guest, Disk string
+	Guest, Disk string // an empty Disk stands for the first writable one
 	// Bases are files that may be base images of the disk. Their content decides.
 	Bases []string
 	// Progress receives how much of a base image was read to identify it.
@@ -101,6 +102,9 @@ func (o *opener) find(m *manifest.Manifest) (err error) {
 	}
 	lacks := "guest " + o.Guest + " has no disk"
 	if g.Adopt == "" {
+		if i := slices.IndexFunc(g.Disks, func(d spec.Disk) bool { return !d.ReadOnly }); o.Disk == "" && i >= 0 {
+			o.Disk = g.Disks[i].Name
+		}
 		o.spec, err = pick(lacks, o.Disk, g.Disks, func(d spec.Disk) string { return d.Name })
 		format := diskfile.QCOW2 // of an overlay
 		if o.spec.ReadOnly && o.spec.Format != string(format) {
@@ -116,6 +120,9 @@ func (o *opener) find(m *manifest.Manifest) (err error) {
 	var machine qemu.Fingerprint
 	if err := json.Unmarshal(o.guest.Machine, &machine); err != nil {
 		return fault.Wrap(fault.Corrupt, err, "machine fingerprint")
+	}
+	if i := slices.IndexFunc(machine.Disks, func(d blockdev.Disk) bool { return !d.ReadOnly }); o.Disk == "" && i >= 0 {
+		o.Disk = machine.Disks[i].Name
 	}
 	d, err := pick(lacks, o.Disk, machine.Disks, func(d blockdev.Disk) string { return d.Name })
 	if err == nil && d.ReadOnly {

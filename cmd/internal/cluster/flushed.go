@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// syncBudget limits the time that a guest may take to write its caches to its disks.
+const syncBudget = 5 * time.Minute
+
+// CheckpointFlushed takes a checkpoint in which the disks of a guest have all that it has written so far, and returns
+// its ID. If nobody can log in to the guest, it prints a warning, and takes the checkpoint all the same.
+func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest string) (id string, err error) {
+	o := &operator{op}
+	o.Env.OnInterrupt("the guests keep running")
+	err = o.call(ctx, "checkpoint "+cluster, func(conn *remote.Conn) error {
+		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: cluster})
+		switch {
+		case err != nil:
+			return err
+		case c.GetState() == api.ClusterState_CLUSTER_STATE_STOPPED:
+			return fault.New(fault.Invalid, "it is stopped; name one of its checkpoints, as in %s@7/%s", cluster, guest)
+		case !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return g.GetName() == guest }):
+			return fault.New(fault.NotFound, "it has no guest %s", guest)
+		}
+		if err := syncDisks(ctx, conn, access.Guest{Cluster: cluster, Name: guest}); err != nil && ctx.Err() == nil {
+			o.Env.Notice("warning: its disk may lack what guest %s has written last: run sync: %s",
+				guest, text.Shown(text.OneLine(err)))
+		}
+		event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+			return conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster, Label: "image of " + guest})
+		})
+		if id = event.GetCheckpoint().GetId(); err == nil && id == "" {
+			return wrongResult(event)
+		}
+		return err
+	})
+	return id, err
+}
+
+func syncDisks(ctx context.Context, conn *remote.Conn, g access.Guest) error {
+	ctx, cancel := context.WithTimeout(ctx, syncBudget)
+	defer cancel()
+	session, err := access.Login(ctx, conn, g, "")
+	if err != nil {
+		return err
+	}
+	status, err := session.Run(ctx, "sync", nil, io.Discard, io.Discard)
+	if err == nil && status != 0 {
+		err = fmt.Errorf("exit status %d", status)
+	}
+	return errors.Join(err, session.Close())
+}

@@ -1,0 +1,163 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"fermata/cmd/internal/app"
+	"fermata/coordinator/spec"
+	"fermata/protocol/fault"
+)
+
+// upFlags holds the flags of "up" that describe a cluster.
+type upFlags struct {
+	image, memory, diskSize, firmware, accel string
+	count, vcpus                             int
+	user, userData                           string
+	sshKeys                                  []string
+	nat                                      bool
+}
+
+func (f *upFlags) flags() *pflag.FlagSet {
+	set := pflag.NewFlagSet("", pflag.ContinueOnError)
+	set.StringVar(&f.image, "image", "", "`name` of the base image")
+	set.IntVar(&f.count, "count", 1, "number of guests")
+	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
+	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
+	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: the image's)")
+	set.StringVar(&f.firmware, "firmware", "auto", "auto, bios or uefi")
+	set.StringVar(&f.accel, "accel", "auto", "auto, kvm or tcg")
+	set.StringVar(&f.user, "user", "root", "`name` of the user who logs in")
+	set.StringArrayVar(&f.sshKeys, "ssh-key", nil, "`file` with public keys (repeatable)")
+	set.StringVar(&f.userData, "user-data", "", "`file` with user data for cloud-init")
+	set.BoolVar(&f.nat, "nat", false, "let the guests reach the outside")
+	return set
+}
+
+// These types are the specification that the flags stand for.
+type (
+	upSpec struct {
+		Name     string      `yaml:"name"`
+		Networks []upNetwork `yaml:"networks"`
+		Guests   []upGuests  `yaml:"guests"`
+	}
+	upNetwork struct {
+		Name    string          `yaml:"name"`
+		Gateway map[string]bool `yaml:"gateway"`
+		Outside string          `yaml:"outside,omitempty"`
+	}
+	upGuests struct {
+		Prefix    string              `yaml:"prefix"`
+		Count     int                 `yaml:"count"`
+		Memory    string              `yaml:"memory"`
+		VCPUs     int                 `yaml:"vcpus"`
+		Accel     string              `yaml:"accel"`
+		Firmware  string              `yaml:"firmware"`
+		Disks     []upDisk            `yaml:"disks"`
+		NICs      []map[string]string `yaml:"nics"`
+		CloudInit spec.CloudInit      `yaml:"cloud_init"`
+	}
+	upDisk struct {
+		Name  string `yaml:"name"`
+		Image string `yaml:"image"`
+		Size  string `yaml:"size,omitempty"`
+	}
+)
+
+// spec returns the canonical specification of the cluster.
+func (f *upFlags) spec(cluster string) ([]byte, error) {
+	seed, err := f.cloudInit()
+	if err != nil {
+		return nil, err
+	}
+	lan := upNetwork{Name: "lan", Gateway: map[string]bool{"nat": f.nat}}
+	if f.nat {
+		lan.Outside = "allow"
+	}
+	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{{
+		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, Accel: f.accel, Firmware: f.firmware,
+		Disks: []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}},
+		NICs:  []map[string]string{{"network": lan.Name}}, CloudInit: seed,
+	}}})
+	if err != nil {
+		return nil, err
+	}
+	_, canonical, err := spec.Sent(text)
+	var problems *spec.Problems
+	if !errors.As(err, &problems) {
+		return canonical, err
+	}
+	var lines []string
+	for _, p := range problems.List {
+		lines = append(lines, flagOf(p.Path)+": "+p.Text)
+	}
+	return nil, app.Usagef("%s", strings.Join(lines, "; "))
+}
+
+// flagOf returns the flag or argument that has set the value at a path of upSpec.
+func flagOf(path string) string {
+	key, _, _ := strings.Cut(path[strings.LastIndex(path, ".")+1:], "[")
+	switch key {
+	case "", "name", "guests":
+		return "CLUSTER"
+	case "size":
+		return "--disk-size"
+	case "ssh_keys":
+		return "--ssh-key"
+	}
+	return "--" + strings.ReplaceAll(key, "_", "-")
+}
+
+func (f *upFlags) cloudInit() (c spec.CloudInit, err error) {
+	c.User = f.user
+	if f.userData != "" {
+		if c.UserData, err = readText("--user-data", f.userData); err != nil {
+			return c, err
+		}
+	}
+	for _, file := range f.sshKeys {
+		text, err := readText("--ssh-key", file)
+		if err != nil {
+			return c, err
+		}
+		if strings.Contains(text, "PRIVATE KEY") {
+			return c, app.Usagef("--ssh-key: %s is a private key; give the public one, %[1]s.pub", file)
+		}
+		before := len(c.SSHKeys)
+		for line := range strings.Lines(text) {
+			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+				c.SSHKeys = append(c.SSHKeys, line)
+			}
+		}
+		if len(c.SSHKeys) == before {
+			return c, app.Usagef("--ssh-key: %s holds no key", file)
+		}
+	}
+	return c, nil
+}
+
+// readText reads a small text file, without the byte order mark and the line ends that some editors add.
+func readText(flag, path string) (string, error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", fault.Wrap(fault.NotFound, err, "%s", flag)
+	}
+	if err != nil {
+		return "", app.Usage(fmt.Errorf("%s: %w", flag, err))
+	}
+	data, err := io.ReadAll(io.LimitReader(f, spec.MaxUserData+1))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return "", app.Usage(fmt.Errorf("%s: %w", flag, err))
+	}
+	if len(data) > spec.MaxUserData {
+		return "", app.Usagef("%s: %s has more than %d bytes", flag, path, spec.MaxUserData)
+	}
+	return strings.ReplaceAll(strings.TrimPrefix(string(data), "\ufeff"), "\r\n", "\n"), nil
+}
