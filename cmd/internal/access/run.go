@@ -69,8 +69,12 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 	if c.Terminal != nil {
 		resized = c.Terminal.Resized
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- channel.Wait() }()
+	var result error
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		result = channel.Wait()
+	}()
 	for {
 		select {
 		case size := <-resized:
@@ -79,7 +83,8 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 			leave()
 			s.terminate(channel, ended)
 			return 0, cause(ctx)
-		case err := <-ended:
+		case <-ended:
+			err := result
 			exit, exited := errors.AsType[*ssh.ExitError](err)
 			switch {
 			case ctx.Err() != nil:
@@ -99,7 +104,7 @@ const killAll = `for f in $(grep -l "^PPid:[[:space:]]*$PPID\$" /proc/[0-9]*/sta
 	`p=${f#/proc/}; p=${p%/status}; [ $p = $$ ] || kill -TERM -$p; done`
 
 // terminate sends SIGTERM to the command of a channel, and gives it a moment to end.
-func (s *Session) terminate(channel *ssh.Session, ended <-chan error) {
+func (s *Session) terminate(channel *ssh.Session, ended <-chan struct{}) {
 	go func() { // it ends with the session, at the latest
 		_ = channel.Signal(ssh.SIGTERM)
 		// Some versions of OpenSSH, among them 9.2, send no signals for root (session_signal_req in session.c).
