@@ -50,7 +50,8 @@ type fakeMachine struct {
 	stands atomic.Bool // a write to the full disk has stopped the guest
 	failed atomic.Bool // the guest has vmm.StatusFailed
 
-	tool chan net.Conn // connections that DialTool returns, in this order
+	tool    chan net.Conn // connections that DialTool returns, in this order
+	console chan net.Conn // likewise for DialConsole
 }
 
 var _ guest.Machine = (*fakeMachine)(nil)
@@ -58,7 +59,7 @@ var _ guest.Machine = (*fakeMachine)(nil)
 func (m *fakeMachine) PID() int                                             { return os.Getpid() }
 func (m *fakeMachine) ConsolePath() string                                  { return filepath.Join(m.dir, "console.log") }
 func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { return nil, nil }
-func (m *fakeMachine) DialConsole(ctx context.Context) (net.Conn, error)    { return m.DialTool(ctx) }
+func (m *fakeMachine) DialConsole(context.Context) (net.Conn, error)        { return <-m.console, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
 func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
 func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }

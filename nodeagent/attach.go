@@ -1,0 +1,150 @@
+package nodeagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/seed"
+	"fermata/protocol/api"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+	"fermata/protocol/login"
+)
+
+// recentBytes is how much earlier output an attached console begins with: about a screen, with the prompt.
+const recentBytes = 2 << 10
+
+// AttachGuest implements api.NodeServer.
+func (s *nodeServer) AttachGuest(stream attach.Stream) error {
+	target, err := attach.Target(stream)
+	if err != nil {
+		return err
+	}
+	g, err := s.agent.host.Find(target.GetCluster(), target.GetGuest())
+	if err != nil {
+		return err
+	}
+	if g.Epoch < target.GetEpoch() {
+		return fault.New(fault.Unavailable, "guest %s is left over from an earlier incarnation", g.Spec.GetName())
+	}
+	first := &api.AttachReply{}
+	if target.GetKeys() {
+		if first.Keys, err = keysOf(g); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := whileAlive(stream.Context(), g)
+	defer cancel(nil)
+	switch {
+	case target.GetConsole():
+		err = s.agent.attachConsole(ctx, g, stream, first)
+	case target.GetPort() != 0:
+		err = s.agent.attachPort(ctx, g, uint16(target.GetPort()), stream, first)
+	default:
+		err = stream.Send(first)
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// whileAlive returns a context that ends with the QEMU of g. The coordinator ends calls at a rollback.
+func whileAlive(ctx context.Context, g *guest.Guest) (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	m, name := g.Machine, g.Spec.GetName()
+	go func() {
+		select {
+		case <-ctx.Done():
+		case <-m.Exited():
+			cancel(fault.WithHint(fault.New(fault.Aborted, "guest %s has ended: %s", name, m.ExitReason()),
+				"see fermata cluster show "+g.Cluster))
+		}
+	}()
+	return ctx, cancel
+}
+
+// keysOf returns the keys with which cloud-init has set up a guest.
+func keysOf(g *guest.Guest) ([]byte, error) {
+	if g.Boot.Seed == "" {
+		return nil, fault.WithHint(fault.New(fault.Invalid, "guest %s has no keys for logins", g.Spec.GetName()),
+			"give it cloud_init: true, or use your own ssh with fermata ssh --stdio")
+	}
+	keys, err := seed.ReadFile(g.Boot.Seed, login.SeedFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the keys of guest %s: %w", g.Spec.GetName(), err)
+	}
+	return keys, nil
+}
+
+func (a *Agent) attachPort(
+	ctx context.Context, g *guest.Guest, port uint16, stream attach.Stream, first *api.AttachReply,
+) error {
+	conn, err := a.wire.DialGuest(ctx, g.Cluster, g.Spec.GetName(), port)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	if err := stream.Send(first); err != nil {
+		return err
+	}
+	return attach.Serve(ctx, stream, conn)
+}
+
+// attachConsole takes the output from the console's log. So a slow caller loses none of it, and never stalls the guest.
+func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach.Stream, first *api.AttachReply) error {
+	if _, taken := a.typists.LoadOrStore(g, true); taken {
+		return fault.WithHint(fault.New(fault.Busy, "somebody else is attached to the console of guest %s",
+			g.Spec.GetName()), "watch it with --follow")
+	}
+	defer a.typists.Delete(g)
+	conn, err := g.Machine.DialConsole(ctx)
+	if err != nil {
+		return guest.MachineFault(err)
+	}
+	printed, drained := make(chan struct{}, 1), make(chan struct{})
+	go func() {
+		defer close(drained)
+		for buf := make([]byte, maxChunk); ; {
+			if _, err := conn.Read(buf); err != nil {
+				return
+			}
+			select {
+			case printed <- struct{}{}:
+			default:
+			}
+		}
+	}()
+	defer func() {
+		_ = conn.Close()
+		<-drained
+	}()
+	log, err := os.Stat(g.Machine.ConsolePath())
+	if err == nil {
+		err = stream.Send(first)
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		cancel(cmp.Or(attach.Feed(stream, conn), io.EOF))
+	}()
+	req := &api.ConsoleRequest{Guest: g.Spec.GetName(), Offset: uint64(max(0, log.Size()-recentBytes)), Follow: true}
+	err = sendConsole(ctx, g, req, printed, func(c *api.ConsoleChunk) error {
+		return stream.Send(&api.AttachReply{Data: c.GetData()})
+	})
+	if cause := context.Cause(ctx); cause != nil {
+		err = cause
+	}
+	if errors.Is(err, io.EOF) { // the caller has detached
+		return nil
+	}
+	return err
+}
