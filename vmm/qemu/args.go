@@ -61,7 +61,7 @@ func (c Config) arguments() []string {
 			args = append(args, "-append", c.Cmdline)
 		}
 	}
-	args = slices.Concat(args, c.flashArguments(), c.generationArguments(), c.diskArguments())
+	args = slices.Concat(args, c.flashArguments(), c.standardArguments(), c.diskArguments())
 	for i, n := range c.NICs {
 		backend := "dgram,id=%s,local.type=fd,local.str=%d"
 		if n.TAP {

@@ -41,11 +41,16 @@ func (c Config) standardDevices(bus string) (out []string) {
 	return out
 }
 
-func (c Config) generationArguments() []string {
-	if c.GenerationID == "" {
-		return nil
+func (c Config) standardArguments() (args []string) {
+	if c.Display {
+		// SeaBIOS reads disks through system management mode, whose code lies behind the video memory at 0xa0000. Under
+		// TCG, a loader that draws there overwrites that code (seen with QEMU 7.2). Only Secure Boot needs the mode.
+		args = append(args, "-machine", "smm=off")
 	}
-	return []string{"-global", "vmgenid.guid=" + c.GenerationID}
+	if c.GenerationID != "" {
+		args = append(args, "-global", "vmgenid.guid="+c.GenerationID)
+	}
+	return args
 }
 
 // withDevicesOf returns c with the firmware and the standard devices of a saved machine.
