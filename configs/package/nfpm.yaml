@@ -34,6 +34,6 @@ scripts:
 # Coordinators and operators need no QEMU.
 overrides:
   deb:
-    recommends: [qemu-system-x86]
+    recommends: [qemu-system-x86, ovmf]
   rpm:
-    recommends: [qemu-kvm-core]
+    recommends: [qemu-kvm-core, edk2-ovmf]

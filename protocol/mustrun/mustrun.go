@@ -42,7 +42,7 @@ const (
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
 	Cgroup     Tier = "cgroup"      // a writable cgroup2 file system, see CgroupDir
 	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
-	Site       Tier = "site"        // mmdebstrap, rpm, make and cc in PATH, to build machines and packages
+	Site       Tier = "site"        // mmdebstrap, sfdisk, mformat, rpm, make and cc in PATH, to build machines and packages
 	SSH        Tier = "ssh"         // ssh, scp, sshd and rsync in PATH
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir

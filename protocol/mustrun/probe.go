@@ -45,7 +45,7 @@ func probe(tier Tier) error {
 	case SSH:
 		return inPath("ssh", "scp", "sshd", "rsync")
 	case Site:
-		return inPath("mmdebstrap", "rpm", "make", "cc")
+		return inPath("mmdebstrap", "sfdisk", "mformat", "rpm", "make", "cc")
 	case Cgroup:
 		_, err := CgroupDir()
 		return err
