@@ -73,7 +73,7 @@ the cluster keeps running, so that you can look at its console and its screen.`,
 	c.Flags().AddFlagSet(described)
 	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
 	c.Flags().BoolVar(&waits, "wait", true, "wait for logins")
-	c.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "how long to wait")
+	c.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "how long to wait")
 	return o.Follows(c)
 }
 
