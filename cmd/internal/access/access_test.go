@@ -13,6 +13,8 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/login"
+	"fermata/protocol/wait"
 )
 
 func TestParseSelection(t *testing.T) {
@@ -83,6 +85,45 @@ func TestCopy_NoticesThatTheNodesDiskIsFull(t *testing.T) {
 		late := time.Since(full)
 		if late < 0 || late > 15*time.Second || !strings.Contains(err.Error(), "n1 has paused the guest: no space") {
 			t.Errorf("got %v, %s after the disk was full", err, late)
+		}
+	})
+}
+
+// dribbling is a guest that prints a line before its ssh banner every 20 s, three times, and then nothing.
+type dribbling struct {
+	api.OperatorClient
+	grpc.ClientStream
+	ctx   context.Context
+	calls int
+}
+
+func (d *dribbling) Attach(ctx context.Context, _ ...grpc.CallOption) (
+	grpc.BidiStreamingClient[api.AttachRequest, api.AttachReply], error,
+) {
+	d.ctx = ctx
+	return d, nil
+}
+
+func (d *dribbling) Send(*api.AttachRequest) error { return nil }
+
+func (d *dribbling) Recv() (*api.AttachReply, error) {
+	switch d.calls++; {
+	case d.calls == 1:
+		return &api.AttachReply{Keys: login.Keys{User: "root", Secret: login.NewSecret()}.Marshal()}, nil
+	case d.calls <= 4:
+		return &api.AttachReply{Data: []byte("soon\n")}, wait.For(d.ctx, 20*time.Second)
+	}
+	<-d.ctx.Done()
+	return nil, d.ctx.Err()
+}
+
+func TestLogin_GivesUpOnASilentGuestButNotOnASlowOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begun := time.Now()
+		_, err := Login(t.Context(), &dribbling{}, Guest{"sim", "g1"}, "")
+		took := time.Since(begun)
+		if took != time.Minute+LoginTime || !strings.Contains(err.Error(), "has not answered for 30s") {
+			t.Errorf("got %v after %s", err, took)
 		}
 	})
 }

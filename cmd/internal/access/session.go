@@ -21,7 +21,7 @@ import (
 const (
 	// SSHPort is where the sshd of a guest listens.
 	SSHPort = 22
-	// LoginTime limits one attempt to log in.
+	// LoginTime is how long a guest may be silent during a login.
 	LoginTime = 30 * time.Second
 	// graceTime is how long a session outlasts its context, to end commands and remove unfinished files.
 	graceTime = 3 * time.Second
@@ -48,15 +48,26 @@ type Session struct {
 // Login makes one attempt to log in as user or, if that is empty, as the user of the guest's cloud_init. The session
 // ends soon after ctx.
 func Login(ctx context.Context, op api.OperatorClient, g Guest, user string) (*Session, error) {
+	return logIn(ctx, op, g, user, LoginTime)
+}
+
+func logIn(ctx context.Context, op api.OperatorClient, g Guest, user string, patience time.Duration) (*Session, error) {
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	attempt, cancel := context.WithTimeout(ctx, LoginTime)
+	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
-	keep := context.AfterFunc(attempt, end)
+	keep := context.AfterFunc(trying, end)
+	// A slow guest may take long as a whole, and a new attempt would only make it slower.
+	silent := time.AfterFunc(patience, cancel)
+	defer silent.Stop()
 	s := &Session{op: op, guest: g, end: end, closed: make(chan struct{})}
-	err := s.open(life, user)
+	err := s.open(life, user, func() {
+		if trying.Err() == nil {
+			silent.Reset(patience)
+		}
+	})
 	if !keep() {
 		err = cmp.Or(ctx.Err(), fault.WithHint(
-			fault.New(fault.Unavailable, "%w: its sshd has not answered for %s", errNotSetUp, LoginTime), s.seeConsole()))
+			fault.New(fault.Unavailable, "%w: its sshd has not answered for %s", errNotSetUp, patience), s.seeConsole()))
 	}
 	if err != nil {
 		end()
@@ -70,7 +81,8 @@ func Login(ctx context.Context, op api.OperatorClient, g Guest, user string) (*S
 	return s, nil
 }
 
-func (s *Session) open(ctx context.Context, user string) (err error) {
+// open calls heard whenever the guest has sent something.
+func (s *Session) open(ctx context.Context, user string, heard func()) (err error) {
 	target := &api.AttachTarget{Cluster: s.guest.Cluster, Guest: s.guest.Name, Port: SSHPort, Keys: true}
 	if s.conn, err = attach.Dial(ctx, s.op, target); err != nil {
 		return err
@@ -92,7 +104,7 @@ func (s *Session) open(ctx context.Context, user string) (err error) {
 			ssh.CipherChaCha20Poly1305, ssh.CipherAES128GCM, ssh.CipherAES256GCM, ssh.CipherAES128CTR, ssh.CipherAES256CTR,
 		}},
 	}
-	conn, channels, requests, err := ssh.NewClientConn(netConn{s.conn}, s.guest.String(), config)
+	conn, channels, requests, err := ssh.NewClientConn(netConn{s.conn, heard}, s.guest.String(), config)
 	switch {
 	case err == nil:
 		s.client = ssh.NewClient(conn, channels, requests)
@@ -143,8 +155,16 @@ func (s *Session) explain(ctx context.Context, err error) error {
 		s.seeConsole()))
 }
 
-// netConn has the methods that ssh demands but does not need.
-type netConn struct{ *attach.Conn }
+// netConn reports reads, and has the methods that ssh demands but does not need.
+type netConn struct {
+	*attach.Conn
+	heard func()
+}
+
+func (c netConn) Read(p []byte) (int, error) {
+	defer c.heard()
+	return c.Conn.Read(p)
+}
 
 func (netConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 func (netConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }

@@ -17,8 +17,13 @@ import (
 	"fermata/protocol/wait"
 )
 
-// retryEvery is the pause between two attempts to log in to a guest that boots.
-const retryEvery = 500 * time.Millisecond
+const (
+	// The pause after an attempt is as long as the attempt, within these bounds, to leave a slow guest time to boot.
+	shortestPause = 500 * time.Millisecond
+	longestPause  = 5 * time.Second
+	// bootPatience replaces LoginTime. It is the default of sshd's own limit, LoginGraceTime.
+	bootPatience = 2 * time.Minute
+)
 
 // Wait returns when each guest has run a command for its user. It fails at once if waiting cannot help, and otherwise
 // after timeout, with the reason for each guest. ready, which may be nil, is called for one guest at a time.
@@ -32,6 +37,7 @@ func Wait(ctx context.Context, op api.OperatorClient, guests []Guest, timeout ti
 		reasons[i] = errors.New("it has not answered")
 		group.Go(func() error {
 			for {
+				begun := time.Now()
 				err := try(limited, op, g)
 				switch {
 				case err == nil:
@@ -46,7 +52,7 @@ func Wait(ctx context.Context, op api.OperatorClient, guests []Guest, timeout ti
 				case !passes(err):
 					return fmt.Errorf("guest %s: %w", g.Name, err)
 				}
-				if reasons[i] = err; wait.For(limited, retryEvery) != nil {
+				if reasons[i] = err; wait.For(limited, min(max(time.Since(begun), shortestPause), longestPause)) != nil {
 					return nil
 				}
 			}
@@ -62,7 +68,7 @@ func Wait(ctx context.Context, op api.OperatorClient, guests []Guest, timeout ti
 }
 
 func try(ctx context.Context, op api.OperatorClient, g Guest) error {
-	s, err := Login(ctx, op, g, "")
+	s, err := logIn(ctx, op, g, "", bootPatience)
 	if err != nil {
 		return err
 	}
