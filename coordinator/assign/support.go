@@ -15,11 +15,11 @@ import (
 // unsupported describes which parts of a guest's machine the agent or the QEMU of a node does
 // not support. It returns an empty string if they support all of them. A QEMU about which the
 // node has reported nothing is assumed to support everything.
-func unsupported(s *spec.Spec, g spec.Guest, node *api.NodeInfo) string {
+func unsupported(s *spec.Spec, g spec.Guest, needs spec.Needs, node *api.NodeInfo) string {
 	if s.Policies.Fencing() != fencing.Off && !slices.Contains(node.GetFeatures(), api.FeatureFencing) {
 		return fmt.Sprintf("the agent of node %s is too old to fence guests; upgrade it", node.GetName())
 	}
-	if keys := g.UnknownTo(node.GetFeatures()); len(keys) > 0 {
+	if keys := needs.UnknownTo(node.GetFeatures()); len(keys) > 0 {
 		return fmt.Sprintf("the agent of node %s is too old for %s; upgrade it", node.GetName(), strings.Join(keys, ", "))
 	}
 	for _, d := range g.Disks {
@@ -99,13 +99,13 @@ func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[st
 		if on, given := where[g.Name]; given {
 			place = on
 		}
-		reason, candidates := "", 0
+		reason, candidates, needs := "", 0, g.Needs()
 		for _, n := range nodes {
 			if place != "" && place != n.GetName() {
 				continue
 			}
 			candidates++
-			if r := unsupported(s, g, n); r != "" {
+			if r := unsupported(s, g, needs, n); r != "" {
 				all[g.Name] = append(all[g.Name], n.GetName())
 				reason = r
 			}

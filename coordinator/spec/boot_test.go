@@ -60,7 +60,7 @@ func TestStandardDevices(t *testing.T) {
   {name: bare, display: false, rng: no, vmgenid: false}, {name: uefi, firmware: UEFI, display: true}`))
 	s = decode(t, string(roundTrip(t, s)))
 	for i, want := range [][]string{nil, nil, nil, {"firmware", "display"}} {
-		if got := s.Guests[i].UnknownTo(nil); !slices.Equal(got, want) {
+		if got := s.Guests[i].Needs().UnknownTo(nil); !slices.Equal(got, want) {
 			t.Errorf("an old agent lacks %v for guest %d, want %v", got, i, want)
 		}
 	}

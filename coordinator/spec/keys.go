@@ -232,14 +232,29 @@ var (
 	adoptedKeys = keyNames(func(k key) bool { return k.adopted }, "name", "adopt")
 )
 
-// UnknownTo returns the keys of the guest that an agent with these features does not know.
-func (g *Guest) UnknownTo(features []string) (keys []string) {
+// Needs lists the keys of a guest that only some agents know.
+type Needs []need
+
+type need struct{ key, feature string }
+
+// Needs returns what the guest asks of an agent.
+func (g *Guest) Needs() (all Needs) {
 	for _, k := range guestTable {
-		if k.feature == "" || slices.Contains(features, k.feature) || k.unused != nil && k.unused(g) {
+		if k.feature == "" || k.unused != nil && k.unused(g) {
 			continue
 		}
 		if value, _ := k.write(g); value != nil { // Encode reports errors
-			keys = append(keys, k.name)
+			all = append(all, need{k.name, k.feature})
+		}
+	}
+	return all
+}
+
+// UnknownTo returns the keys that an agent with these features does not know.
+func (all Needs) UnknownTo(features []string) (keys []string) {
+	for _, n := range all {
+		if !slices.Contains(features, n.feature) {
+			keys = append(keys, n.key)
 		}
 	}
 	return keys
