@@ -14,6 +14,8 @@ import (
 type Origin struct {
 	Dir    string              // absolute; relative paths start here
 	Getenv func(string) string // for ~ and $VAR in paths
+
+	Allocation func() Allocation // of the batch job that reads the file; nil: there is none
 }
 
 // Read is Decode for a file that a person has written on this machine. It also repairs what editors do

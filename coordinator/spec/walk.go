@@ -207,7 +207,7 @@ func (p place) text() (string, bool) {
 	}
 	switch p.node.ShortTag() {
 	case "!!str", "!!int", "!!float", "!!bool", "!!timestamp":
-		return p.node.Value, true
+		return p.allocated(p.node.Value)
 	default:
 		p.problem("tag %s is not supported", clip(p.node.ShortTag()))
 		return "", false

@@ -76,6 +76,11 @@ problem with its line. Relative paths are relative to the specification file.`,
 // LoadSpec reads and checks a specification. It returns the name of the cluster, and the
 // specification with defaults filled in and absolute paths.
 func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
+	return LoadJobSpec(env, file, nil)
+}
+
+// LoadJobSpec is LoadSpec in a batch job, whose allocation may size the guests.
+func LoadJobSpec(env *app.Env, file string, allocation func() spec.Allocation) (name string, data []byte, err error) {
 	in, dir := io.NopCloser(env.Stdin), "."
 	shown := "standard input"
 	if file != "-" {
@@ -96,7 +101,7 @@ func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
 	if dir, err = typed.Abs(dir); err != nil {
 		return "", nil, fmt.Errorf("resolve paths of %s: %w", shown, err)
 	}
-	s, notices, err := spec.Read(shown, raw, spec.Origin{Dir: dir, Getenv: env.Getenv})
+	s, notices, err := spec.Read(shown, raw, spec.Origin{Dir: dir, Getenv: env.Getenv, Allocation: allocation})
 	if err != nil {
 		return "", nil, specError(env, shown, err)
 	}

@@ -29,6 +29,7 @@ type Job struct {
 
 	ref    string   // for Slurm's commands, to which the ID of an array's last task means the whole array
 	step   []string // options that make srun use this job
+	suffix string   // of the variables of a component
 	getenv func(string) string
 }
 
@@ -66,7 +67,7 @@ func (j Job) Component(group int) (Job, error) {
 		return j, fault.New(fault.Invalid, "the job has no component %d", group)
 	}
 	j.Nodes, _ = strconv.Atoi(j.getenv("SLURM_JOB_NUM_NODES" + suffix)) // Slurm sets both
-	j.ref = j.getenv("SLURM_JOB_ID_HET_GROUP_0")
+	j.ref, j.suffix = j.getenv("SLURM_JOB_ID_HET_GROUP_0"), suffix
 	j.step = []string{"--jobid=" + j.ref, "--het-group=" + strconv.Itoa(group)}
 	return j, nil
 }
