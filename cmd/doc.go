@@ -14,6 +14,7 @@
 //
 //	access      logins to guests: commands, files and ports
 //	attempt     the course of one attempt of a job, for any batch system
+//	jobscript   the command that a job runs in its first guest
 //	slurm       all that Fermata knows about Slurm
 //	doctor      the checks of a machine
 //	lab         a complete installation on one machine

@@ -38,9 +38,11 @@ const (
 	Walltime                 // its time is nearly over
 	Lost                     // its processes on the nodes have ended, and probably its guests too
 	Continued                // it was suspended, so its end may have moved
+
+	unsaved // not from the batch system; see Unsaved
 )
 
-// Config holds what Run needs. All fields but Requeued are required.
+// Config holds what Run needs. All fields but Requeued, Work and WorksIn are required.
 type Config struct {
 	Dial     func(context.Context) (Conn, error)
 	Request  *api.BeginAttemptRequest
@@ -52,6 +54,11 @@ type Config struct {
 	Stay     bool          // at the end of its time, the job only takes a checkpoint, and runs on
 	Patience time.Duration // how long to try again if the cluster cannot be brought up, or saved before an unknown end
 	Poll     time.Duration // between two looks at the cluster, and between two tries of a call
+
+	// Work leads a command in the guest WorksIn to its end, which is that of the job. It must be able to continue in a
+	// later attempt after its context has ended.
+	Work    func(ctx context.Context, cluster string) (status int, err error)
+	WorksIn string
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -238,6 +245,8 @@ func (a *attempt) bringUp(ctx context.Context) error {
 func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 	a.askEnd(ctx)
 	limit := a.end // preemption may bring the end forward
+	work := a.startWork(ctx)
+	defer work.stop()
 	for warned := false; ; {
 		var alarm <-chan time.Time
 		if !a.end.IsZero() && !warned {
@@ -252,6 +261,8 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 				return Result{Outcome: Finished, Status: end.status}, end.err
 			}
 			warning = Lost // the coordinator has noticed it first
+		case end := <-work.ended:
+			return a.workEnded(ctx, end)
 		case c := <-w.seen:
 			a.note(c)
 			continue
@@ -271,8 +282,13 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.askEnd(ctx)
 			continue
 		}
-		a.save(ctx, warning)
 		if warned = warning == Walltime && a.Stay; !warned {
+			work.stop() // first, so that the checkpoint contains all output that was shown
+			if len(work.ended) > 0 && warning != Lost {
+				return a.workEnded(ctx, <-work.ended)
+			}
+		}
+		if a.save(ctx, warning); !warned {
 			return a.paused(warning, w), nil
 		}
 	}
@@ -366,7 +382,10 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 }
 
-var reasons = map[Warning]string{Terminate: "the job is being terminated", Walltime: "the job's time is nearly over"}
+var reasons = map[Warning]string{
+	Terminate: "the job is being terminated", Walltime: "the job's time is nearly over",
+	unsaved: "the guests still have the results",
+}
 
 func later(a, b time.Time) time.Time {
 	if a.After(b) {

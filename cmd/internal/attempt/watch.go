@@ -126,7 +126,11 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 			}
 			consoles[g.Name].keepCopying(ctx, conn, g, &copying)
 		}
-		if e, ended := endingOf(c); ended {
+		e, ended := endingOf(c)
+		if lost := w.workLost(c); lost != nil && e.err == nil {
+			e, ended = ending{err: lost}, true
+		}
+		if ended {
 			// A guest may have printed a status just before it powered off.
 			for _, g := range c.GetGuests() {
 				if err := consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {

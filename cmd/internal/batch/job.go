@@ -130,7 +130,7 @@ func newRunCommand(o *verb.Operator) *cobra.Command {
 	var launcher, requeue string
 	var limit time.Duration
 	c := &cobra.Command{
-		Use:   "run SPECIFICATION --job ID",
+		Use:   "run SPECIFICATION --job ID [-- COMMAND...]",
 		Short: "Run a cluster in this job, or continue it",
 		Long: runText + `
 
@@ -139,7 +139,7 @@ command; without it, the job only exits with status 75. It is not run after
 SIGTERM, so that a job that was deleted does not come back.`,
 		Example: `  fermata job run cluster.yaml --job "$PBS_JOBID" --time 4h \
     --nodes 4 --launcher 'pbsdsh --' --requeue 'qrerun $PBS_JOBID'`,
-		Args: verb.Names("SPECIFICATION"),
+		Args: r.script.takeArguments,
 		RunE: func(c *cobra.Command, args []string) error {
 			var end time.Time
 			if limit > 0 {
@@ -153,6 +153,7 @@ SIGTERM, so that a job that was deleted does not come back.`,
 			if r.request.Nodes == 0 || r.request.Nodes > 1 && launcher == "" {
 				return app.Usagef("--nodes %d: want 1, or more together with --launcher", r.request.Nodes)
 			}
+			r.allocation.Nodes = r.request.Nodes
 			return r.run(c.Context(), args[0])
 		},
 	}

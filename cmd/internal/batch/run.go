@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -36,7 +37,9 @@ does what --at-walltime says:
   requeue  requeue the job, which then goes on from that checkpoint
   end      exit with status 75; a new job with the same key goes on
   ignore   let the guests run until the job is killed
-On SIGTERM it takes a checkpoint, too, and leaves.`
+On SIGTERM it takes a checkpoint, too, and leaves.
+
+` + scriptText
 
 const notAdmitted = "the prolog has not run or has failed; ask the administrator to run fermata slurm doctor on this node"
 
@@ -57,6 +60,8 @@ type runner struct {
 	atWalltime       string
 	rawConsole       bool
 	margin, patience time.Duration
+	script           script
+	allocation       spec.Allocation
 
 	id          string
 	key         string   // as the user has given it
@@ -79,6 +84,7 @@ func (r *runner) addFlags(c *cobra.Command) {
 	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
 	f.BoolVar(&r.rawConsole, "raw-console", false, "keep the guests' escape sequences")
 	verb.Complete(c, "at-walltime", atWalltimeNames)
+	r.script.addFlags(c)
 }
 
 func (r *runner) check() error {
@@ -101,13 +107,20 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 	if err := r.check(); err != nil {
 		return err
 	}
-	if _, r.request.SpecYaml, err = cluster.LoadSpec(r.env, specFile); err != nil {
+	if _, r.request.SpecYaml, err = cluster.LoadJobSpec(r.env, specFile, sync.OnceValue(r.firstAllocation)); err == nil &&
+		r.script.Command != nil {
+		err = r.prepareScript()
+	}
+	if err != nil {
 		return err
 	}
 	result, err := r.lead(ctx, remote.JobsDir(r.env.Getenv))
 	if r.requeued && fault.ClassOf(err) == fault.Unavailable { // Slurm may skip the prolog if it has seen the job lately
 		r.env.Notice("%v", err)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
+	}
+	if err == nil && result.Outcome == attempt.Finished {
+		r.forgetState(result.Status == 0)
 	}
 	switch {
 	case err != nil:
@@ -183,13 +196,17 @@ func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, 
 	if ready, err := r.awaitAnchors(a, lead, warnings); !ready {
 		return attempt.Result{Outcome: attempt.Paused, Interrupted: true}, err // a successor would fare no better
 	}
-	return attempt.Run(ctx, attempt.Config{
+	cfg := attempt.Config{
 		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, remote.JobTarget(job)) },
 		Request: &r.request, End: r.end, Warnings: warnings,
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
 		Requeued: r.requeued,
 		Console:  r.env.Stdout, RawConsole: r.rawConsole, Notice: r.env.Notice,
-	})
+	}
+	if r.script.Command != nil {
+		r.script.configure(&cfg, remote.JobTarget(job))
+	}
+	return attempt.Run(ctx, cfg)
 }
 
 // awaitAnchors reports whether the job has anchors on all its nodes in time. Not every launcher passes the

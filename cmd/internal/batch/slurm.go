@@ -22,7 +22,7 @@ func newSlurmRunCommand(o *verb.Operator) *cobra.Command {
 	r := runner{env: o.Env, passesInput: true, requeuesAlways: true}
 	var group int
 	c := &cobra.Command{
-		Use:   "run SPECIFICATION",
+		Use:   "run SPECIFICATION [-- COMMAND...]",
 		Short: "Run a cluster in this job, or continue it",
 		Long: runText + `
 
@@ -31,8 +31,9 @@ later job can continue it. Each task of an array has a cluster of its own.
 
 --key, --interval, --at-walltime and --margin can also be set by variables such
 as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`,
-		Example: `  sbatch -N 4 -t 4:00:00 --wrap 'exec fermata slurm run cluster.yaml'`,
-		Args:    verb.Names("SPECIFICATION"),
+		Example: `  sbatch -N 4 -t 4:00:00 --wrap 'exec fermata slurm run cluster.yaml'
+  fermata slurm run cluster.yaml --in solver --in data -- ./solve.sh`,
+		Args: r.script.takeArguments,
 		RunE: func(c *cobra.Command, args []string) error {
 			slurm.EnsurePath()
 			job, err := slurm.JobOf(o.Env.Getenv)
@@ -64,6 +65,7 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 			r.request.Fresh = r.request.FreshOnce && job.Restarts == 0
 			r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
 			r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
+			r.allocation = job.Allocation()
 			return r.run(c.Context(), args[0])
 		},
 	}

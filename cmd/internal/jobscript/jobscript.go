@@ -1,0 +1,220 @@
+// Package jobscript runs the command of a batch job in the first guest of its cluster, across any number of attempts.
+//
+// Whether the command has begun, all that it has printed, and its status are files in that guest. So they are in
+// every checkpoint, and roll back with it. Each login reads them and does what is still to be done, so a login may
+// break at any point. The job itself remembers only which output it has shown; see transcript.go.
+package jobscript
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/access"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+// Shell is a login to a guest. *access.Session documents the methods.
+type Shell interface {
+	Run(ctx context.Context, command string, stdin io.Reader, stdout, stderr io.Writer) (status int, err error)
+	CopyIn(ctx context.Context, from []string, to string, progress func(done, total int64)) (access.Copied, error)
+	CopyOut(ctx context.Context, from []string, to string, progress func(done, total int64)) (access.Copied, error)
+	Close() error
+}
+
+// Guest is a guest that accepts logins.
+type Guest struct {
+	Name  string
+	VCPUs uint32
+}
+
+// Job is a command, and what it needs. All fields but Env, In, Out and Requeued are required.
+type Job struct {
+	Command []string
+	Env     []string // NAME=VALUE
+	In      []string // files and directories that are copied to all guests
+	Out     []string // patterns for what is copied back; none: all that is new or has changed
+	HostDir string   // absolute; where In is and Out goes
+	WorkDir string   // its counterpart in the guests; relative to the home directory, unless absolute
+	Guests  []Guest  // the command runs in the first
+
+	StateDir string // on this machine, and the same for all attempts
+	Requeued bool   // an earlier attempt may have shown output, even if the guests have booted afresh
+
+	Stdout, Stderr io.Writer
+	Notice         func(format string, args ...any)
+	Poll           time.Duration // between two tries to log in
+}
+
+// Cluster gives access to the guests of an attempt.
+type Cluster interface {
+	// Await returns when guests accept a login. Its errors end the job, unless they are of a class that passes.
+	Await(ctx context.Context, guests []Guest) error
+	Login(ctx context.Context, guest string) (Shell, error)
+}
+
+// ErrResultsInGuest marks the error of a command that has ended, but whose results could not all be copied.
+var ErrResultsInGuest = errors.New("cannot copy the results")
+
+// run is the state of Job.Run.
+type run struct {
+	Job
+	cluster        Cluster
+	stdout, stderr *transcript
+	looked         bool // whether the command has begun
+	begun          bool // at the latest look
+}
+
+// Run leads the command to its end, and returns its exit status. It keeps trying while the guests cannot be reached.
+// If ctx ends first, the command runs on, and another call continues.
+func (j Job) Run(ctx context.Context, c Cluster) (status int, err error) {
+	r := &run{Job: j, cluster: c, stdout: j.transcript("stdout", j.Stdout), stderr: j.transcript("stderr", j.Stderr)}
+	defer r.stdout.close()
+	defer r.stderr.close()
+	said := ""
+	err = wait.Until(ctx, j.Poll, func() (bool, error) {
+		var err error
+		if status, err = r.try(ctx); err == nil || ctx.Err() != nil || !passes(err) {
+			return true, err
+		}
+		if err.Error() != said {
+			said = err.Error()
+			j.Notice("no contact with the guests, trying again: %s", said)
+		}
+		return false, nil
+	})
+	return status, err
+}
+
+// errNoLogin marks a failed login to a guest in which the command has begun, and may well be running.
+var errNoLogin = errors.New("log in")
+
+// passes reports whether an error is that of a lost connection.
+func passes(err error) bool {
+	switch fault.ClassOf(err) {
+	case fault.Unavailable, fault.Unknown, fault.Aborted, fault.Busy, fault.Stale:
+		return true
+	default:
+		return errors.Is(err, errNoLogin)
+	}
+}
+
+// try does all that remains, with one login to the first guest.
+func (r *run) try(ctx context.Context) (status int, err error) {
+	if !r.begun {
+		if err := r.cluster.Await(ctx, r.Guests[:1]); err != nil {
+			return 0, err
+		}
+	}
+	first, err := r.cluster.Login(ctx, r.Guests[0].Name)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", errNoLogin, err)
+	}
+	defer func() { _ = first.Close() }() // every call has returned
+	answer, err := ask(ctx, first, "look for the script", nil, beganScript)
+	if err != nil {
+		return 0, err
+	}
+	if r.begun = strings.Contains(answer, "begun"); !r.begun {
+		if !r.looked && !r.Requeued { // another job with this key has left them
+			r.stdout.forget()
+			r.stderr.forget()
+		}
+		r.looked = true
+		if err := r.begin(ctx, first); err != nil {
+			return 0, err
+		}
+	}
+	r.looked, r.begun = true, true
+	if status, err = r.follow(ctx, first); err != nil {
+		return 0, err
+	}
+	err = r.stageOut(ctx, first)
+	if err != nil && !passes(err) && ctx.Err() == nil {
+		err = fmt.Errorf("%w: %w", ErrResultsInGuest, err)
+	}
+	return status, err
+}
+
+func (r *run) begin(ctx context.Context, first Shell) error {
+	r.Notice("guest %s is up; copying the inputs as soon as cloud-init has set up the guests", r.Guests[0].Name)
+	if err := r.cluster.Await(ctx, r.Guests[1:]); err != nil {
+		return err
+	}
+	if err := r.stageIn(ctx, first); err != nil {
+		return err
+	}
+	var hosts strings.Builder
+	ranks := 0
+	for _, g := range r.Guests { // one line for each rank is the form that all implementations of MPI read
+		hosts.WriteString(strings.Repeat(g.Name+"\n", int(g.VCPUs)))
+		ranks += int(g.VCPUs)
+	}
+	command, _ := r.inGuest()
+	args := append(append([]string{r.WorkDir, superviseScript, "FERMATA_NTASKS=" + strconv.Itoa(ranks)}, r.Env...),
+		"sh", "-c", `exec "$@"`, "sh") // env would take a command with = in its name for a variable
+	args = append(args, command...)
+	if _, err := ask(ctx, first, "start the script", strings.NewReader(hosts.String()), startScript, args...); err != nil {
+		return err
+	}
+	r.Notice("%s runs in guest %s", text.Shown(r.Command[0]), r.Guests[0].Name)
+	return nil
+}
+
+// follow shows the command's output until it has ended, and returns its status.
+func (r *run) follow(ctx context.Context, first Shell) (int, error) {
+	r.stdout.rewind()
+	r.stderr.rewind()
+	status, err := first.Run(ctx, script(followScript), nil, r.stdout, r.stderr)
+	if err != nil {
+		return 0, err
+	}
+	if status != 0 {
+		return 0, fault.New(fault.Unknown, "reading the output has ended with status %d", status)
+	}
+	answer, err := ask(ctx, first, "read the script's status", nil, statusScript)
+	if err != nil {
+		return 0, err
+	}
+	if status, err = strconv.Atoi(strings.TrimSpace(answer)); err != nil {
+		return 0, fault.WithHint(fault.New(fault.Internal, "the script has vanished from guest %s", r.Guests[0].Name),
+			"the guest has rebooted, or its processes were killed; --console shows what it prints")
+	}
+	return status, nil
+}
+
+// script returns the command line for one of the scripts in scripts.go.
+func script(body string, args ...string) string {
+	return access.Quote(append([]string{"sh", "-c", prelude + body, "fermata"}, args...)...)
+}
+
+// ask runs a script that must succeed, and returns its output.
+func ask(ctx context.Context, in Shell, what string, stdin io.Reader, body string, args ...string) (string, error) {
+	var out, complaints bytes.Buffer
+	// A shell's profile may print, too, so the answer begins after a NUL.
+	status, err := in.Run(ctx, script(`printf '\0'`+"\n"+body, args...), stdin, &out, &complaints)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", what, err)
+	}
+	if status != 0 {
+		said := text.Clip(strings.TrimSpace(complaints.String()), 500)
+		return "", fault.New(fault.Invalid, "%s: status %d: %s", what, status, text.Shown(said))
+	}
+	_, answer, _ := strings.Cut(out.String(), "\x00")
+	return answer, nil
+}
+
+func (j Job) onHost(name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return j.HostDir + "/" + name // not cleaned, because .. may follow a symbolic link
+}

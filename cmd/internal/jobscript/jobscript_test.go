@@ -1,0 +1,284 @@
+package jobscript
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"fermata/cmd/internal/access"
+	"fermata/protocol/fault"
+	"fermata/protocol/wait/waittest"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// homes is a cluster whose guests are directories, in which this machine's shell runs the real scripts.
+// experiments/slurm does the same with Slurm, QEMU and sshd.
+type homes struct {
+	dir string
+
+	mu      sync.Mutex
+	calls   int // guarded by mu
+	breakAt int // the number of the call whose answer is lost; 0: none
+}
+
+func (*homes) Await(context.Context, []Guest) error { return nil }
+
+func (h *homes) Login(_ context.Context, guest string) (Shell, error) {
+	s := shell{homes: h, home: filepath.Join(h.dir, guest)}
+	return s, os.MkdirAll(s.home, 0o700)
+}
+
+type shell struct {
+	*homes
+	home string
+}
+
+func (shell) Close() error { return nil }
+
+func (s shell) Run(ctx context.Context, line string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
+	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.Dir, cmd.Env = s.home, []string{"HOME=" + s.home, "PATH=/usr/bin:/bin"}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	if err := cmd.Run(); ctx.Err() != nil || cmd.ProcessState == nil {
+		return 0, cmp.Or(ctx.Err(), err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.calls++; s.calls == s.breakAt {
+		return 0, fault.New(fault.Unknown, "the test has cut the connection")
+	}
+	return cmd.ProcessState.ExitCode(), nil
+}
+
+func (s shell) CopyIn(ctx context.Context, from []string, to string, _ func(_, _ int64)) (access.Copied, error) {
+	var complaints strings.Builder
+	line := access.Quote(append(append([]string{"cp", "-rp"}, from...), to)...)
+	status, err := s.Run(ctx, line, nil, nil, &complaints)
+	if status != 0 {
+		err = errors.New(complaints.String())
+	}
+	return access.Copied{}, err
+}
+
+func (s shell) CopyOut(ctx context.Context, from []string, to string, p func(_, _ int64)) (access.Copied, error) {
+	return s.CopyIn(ctx, from, to, p)
+}
+
+// output can be read while it is written.
+type output struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (o *output) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(p)
+}
+
+func (o *output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
+}
+
+type rig struct {
+	Job
+	t        *testing.T
+	guests   *homes
+	out, err output
+}
+
+func newRig(t *testing.T, script string) *rig {
+	r := &rig{t: t, guests: &homes{dir: t.TempDir()}}
+	r.Job = Job{
+		Command: []string{"./solve it=1.sh"}, HostDir: t.TempDir(), WorkDir: "my job", StateDir: t.TempDir(),
+		Guests: []Guest{{"g1", 2}, {"g2", 1}}, Stdout: &r.out, Stderr: &r.err, Notice: t.Logf, Poll: time.Millisecond,
+	}
+	r.write(r.Command[0], "#!/bin/sh\n"+script)
+	return r
+}
+
+// write makes a file that is older than any that the script makes.
+func (r *rig) write(name, content string) {
+	path, old := r.onHost(name), time.Now().Add(-time.Hour)
+	must(r.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	must(r.t, errors.Join(os.WriteFile(path, []byte(content), 0o600), os.Chtimes(path, old, old)))
+}
+
+func (r *rig) wantFile(path, want string) {
+	r.t.Helper()
+	if got, err := os.ReadFile(r.onHost(path)); string(got) != want {
+		r.t.Errorf("%s has %q, %v; want %q", path, got, err, want)
+	}
+}
+
+func (r *rig) finish(status int, stdout string) {
+	r.t.Helper()
+	if got, err := r.Run(r.t.Context(), r.guests); got != status || err != nil || r.out.String() != stdout {
+		r.t.Errorf("status %d, %v, output %q and %q; want %d and %q", got, err, &r.out, &r.err, status, stdout)
+	}
+}
+
+func TestRun_StagesInAndOut(t *testing.T) {
+	r := newRig(t, `cat "$FERMATA_HOSTFILE" data/a; echo "$FERMATA_NTASKS $X $1"
+echo one >&2; echo two >/dev/stderr
+echo edited >"$HOST/data/a"
+until [ data/b -nt .fermata-staged ]; do echo B >data/b; done
+mkdir out; echo 42 >'out/the result'; echo dot >.hidden
+exit 3`)
+	r.write("data/a", "a\n")
+	r.write("data/b", "b\n")
+	r.Command, r.In = append(r.Command, `$(it's)`), []string{"data/"}
+	r.Env = []string{"X=a  b", "HOST=" + r.HostDir}
+	must(t, r.Check())
+	r.finish(3, "g1\ng1\ng2\na\n3 a  b $(it's)\n")
+	if r.err.String() != "one\ntwo\n" {
+		t.Errorf("standard error: %q", &r.err)
+	}
+	for name, want := range map[string]string{
+		"out/the result": "42\n", ".hidden": "dot\n", "data/b": "B\n", "data/a": "edited\n", stagedFile: "",
+		filepath.Join(r.guests.dir, "g2/my job/data/b"): "b\n",
+	} {
+		r.wantFile(name, want)
+	}
+}
+
+func TestRun_CopiesWhatItCanOfTheNamedResults(t *testing.T) {
+	r := newRig(t, `mkdir d; echo 1 >'d/a b.dat'; echo 2 >scratch; kill 0`)
+	r.Out = []string{"absent", "d/*.dat"}
+	status, err := r.Run(t.Context(), r.guests)
+	if status != 128+15 || !errors.Is(err, ErrResultsInGuest) || !strings.Contains(err.Error(), "no absent") {
+		t.Errorf("status %d, %v", status, err)
+	}
+	r.wantFile("d/a b.dat", "1\n")
+	r.wantFile("scratch", "")
+}
+
+func TestRun_StartsOnceWhicheverAnswerIsLost(t *testing.T) {
+	const script = `echo run >>runs; echo hello`
+	whole := newRig(t, script)
+	whole.finish(0, "hello\n")
+	for n := 1; n <= whole.guests.calls; n++ {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, script)
+			r.guests.breakAt = n
+			r.finish(0, "hello\n")
+			r.wantFile("runs", "run\n")
+		})
+	}
+}
+
+// interrupt runs an attempt until the output ends with some text.
+func (r *rig) interrupt(after string) {
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var attempt sync.WaitGroup
+	defer attempt.Wait()
+	defer cancel()
+	attempt.Go(func() {
+		if _, err := r.Run(ctx, r.guests); !errors.Is(err, context.Canceled) {
+			r.t.Errorf("the attempt has ended with %v", err)
+		}
+	})
+	waittest.Until(r.t, time.Minute, "output", func() bool { return strings.HasSuffix(r.out.String(), after) })
+}
+
+// waitsForGo also ends when the test has.
+const waitsForGo = `while [ -d "$HOME" ] && [ ! -e "$HOME/go" ]; do sleep 0.05; done`
+
+func TestRun_GoesOnInTheNextAttempt(t *testing.T) {
+	r := newRig(t, `printf 'one\ntw'; `+waitsForGo+`; echo o`)
+	r.interrupt("tw")
+	r.Requeued = true
+	r.write(filepath.Join(r.guests.dir, "g1/go"), "")
+	must(t, os.Remove(r.onHost(r.Command[0])))
+	r.finish(0, "one\ntwo\n")
+
+	r.write(r.Command[0], `printf 'one\ntwo\n'`)
+	r.guests = &homes{dir: t.TempDir()} // booted afresh
+	r.finish(0, "one\ntwo\n")
+	r.guests, r.Requeued = &homes{dir: t.TempDir()}, false // another job with this key
+	r.finish(0, "one\ntwo\none\ntwo\n")
+}
+
+func TestRun_NoticesThatTheScriptHasVanished(t *testing.T) {
+	r := newRig(t, `kill -KILL $PPID`)
+	if _, err := r.Run(t.Context(), r.guests); err == nil || !strings.Contains(err.Error(), "vanished") {
+		t.Errorf("%v", err)
+	}
+}
+
+func TestCheck(t *testing.T) {
+	for want, change := range map[string]func(*rig){
+		"no such file":    func(r *rig) { r.In = []string{"absent"} },
+		"would both be":   func(r *rig) { r.In = []string{"/bin/sh", "/usr/bin/sh"} },
+		"inside":          func(r *rig) { r.Out = []string{"../x"} },
+		"DOS line breaks": func(r *rig) { r.write(r.Command[0], "#!/bin/sh\r\n") },
+	} {
+		r := newRig(t, "")
+		change(r)
+		if err := r.Check(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+func TestTranscript(t *testing.T) {
+	for name, c := range map[string]struct {
+		attempts []string
+		want     string
+	}{
+		"goes on":         {[]string{"a\nb", "a\nbc\n"}, "a\nbc\n"},
+		"repeats":         {[]string{"a\nb\nc\n", "a\n", "a\nb\nc\nd\n"}, "a\nb\nc\nd\n"},
+		"differs":         {[]string{"a\nt=1\nt=2\n", "a\nt=7\n", "a\nt=7\nend\n"}, "a\nt=1\nt=2\nt=7\nend\n"},
+		"differs in half": {[]string{"t=1", "t=2\n"}, "t=1\nt=2\n"},
+	} {
+		for _, chunk := range []int{1, 100} {
+			var out strings.Builder
+			job := Job{StateDir: t.TempDir(), Notice: t.Logf}
+			for _, stream := range c.attempts {
+				tr := job.transcript("stdout", &out)
+				_, err := io.CopyBuffer(tr, struct{ io.Reader }{strings.NewReader(stream)}, make([]byte, chunk))
+				must(t, err)
+				tr.close()
+			}
+			if out.String() != c.want {
+				t.Errorf("%s, in parts of %d: %q, want %q", name, chunk, &out, c.want)
+			}
+		}
+	}
+}
+
+func TestTranscript_ShowsOutputWithoutItsCopy(t *testing.T) {
+	var out strings.Builder
+	notices := 0
+	tr := Job{StateDir: "/dev/null/x", Notice: func(string, ...any) { notices++ }}.transcript("stdout", &out)
+	for _, stream := range []string{"a\n", "a\nb\n"} {
+		tr.rewind()
+		_, err := io.WriteString(tr, stream)
+		must(t, err)
+	}
+	if out.String() != "a\nb\n" || notices != 1 {
+		t.Errorf("%q, after %d notices", &out, notices)
+	}
+}
