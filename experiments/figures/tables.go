@@ -82,6 +82,11 @@ var tables = map[string]table{
 		{"round trip, µs", only("frame_bytes=64", median("round_trip_us"))},
 		{"9,014 B: Gbit/s", only("frame_bytes=9014", median("gbit_per_s"))},
 	}},
+	"access": {result: "access", command: "access", by: []string{"task"}, columns: []column{
+		{"task", label("task")},
+		{"Fermata, s", spread("fermata_s")},
+		{"OpenSSH, s", spread("openssh_s")},
+	}},
 	"loss": {result: "loss", command: "loss -guests 2", by: []string{"arm"}, columns: []column{
 		{"arm", label("arm")},
 		{"restarts", largest("restarts")},
