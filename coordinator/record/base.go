@@ -30,7 +30,8 @@ func RestoreBases(spec *api.GuestSpec, image *api.GuestImage) error {
 func baseOf(image *api.GuestImage, disk string) *api.ImageObject {
 	for _, o := range image.GetObjects() {
 		if o.GetKind() == string(manifest.KindDiskBase) && o.GetName() == disk {
-			return o
+			// Without the guide, which differs between checkpoints of the same guest.
+			return &api.ImageObject{Kind: o.GetKind(), Name: disk, Id: o.GetId(), SizeBytes: o.GetSizeBytes()}
 		}
 	}
 	return nil

@@ -178,6 +178,7 @@ func guestOf(node string, g *api.GuestImage, report *api.GuestReport) (manifest.
 		}
 		out.Objects = append(out.Objects, manifest.Object{
 			Kind: manifest.Kind(o.GetKind()), Name: o.GetName(), ID: id, SizeBytes: o.GetSizeBytes(), Count: o.GetCount(),
+			Guide: o.GetGuide(),
 		})
 	}
 	for _, f := range g.GetFiles() {
@@ -280,6 +281,7 @@ func Image(g manifest.Guest) *api.GuestImage {
 	for _, o := range g.Objects {
 		image.Objects = append(image.Objects, &api.ImageObject{
 			Kind: string(o.Kind), Name: o.Name, Id: slices.Clone(o.ID[:]), SizeBytes: o.SizeBytes, Count: o.Count,
+			Guide: o.Guide,
 		})
 	}
 	for _, r := range g.ExcludedMemory {

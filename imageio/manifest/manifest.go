@@ -83,6 +83,9 @@ type Object struct {
 	ID        object.ID `json:"id"`
 	SizeBytes uint64    `json:"size_bytes"`
 	Count     uint64    `json:"count,omitempty"` // frames, for a channel
+
+	// Guide says which of the manifest's packs hold which part of the image; see tree.Guide. It may be empty or wrong.
+	Guide string `json:"guide,omitempty"`
 }
 
 // Ref returns the reference to the image.

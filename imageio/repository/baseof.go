@@ -20,8 +20,7 @@ func (r *Repository) BaseOf(ctx context.Context, ref Ref) (base *Image, lacking 
 	base = &Image{Ref: ref, r: r, branches: make([][]leaf, object.BranchCount(ref.Size))}
 	search := tree.Search{Store: r.Packs, Index: r.index}
 	err = search.Leaves(ctx, ref, func(i int, id object.ID, pages []object.ID) {
-		off := int64(i) * object.LeafBytes
-		part := extent.Extent{Off: off, Len: min(object.LeafBytes, ref.Size-off)}
+		part := leafPart(i, ref.Size)
 		if l, known := r.leafOf(part, id, pages); known {
 			base.reserve(i, ref.Size)
 			base.set(i, l)

@@ -30,6 +30,8 @@ type Image struct {
 	// settled.
 	branches [][]leaf
 
+	top holders // of the root and the branches; has only packs once settled
+
 	open    []openLeaf  // until settled: leaves with objects in packs that are not finalised
 	settled atomic.Bool // reports whether held is complete
 }
@@ -105,7 +107,10 @@ func (img *Image) settle(own map[pack.ID]uint32) {
 		l.packs = sortedClone(scratch)
 		img.set(o.leaf, l)
 	}
-	img.open = nil
+	for _, run := range img.top.runs {
+		img.top.addPack(own[run.pack])
+	}
+	img.open, img.top.runs = nil, nil
 	img.settled.Store(true)
 }
 

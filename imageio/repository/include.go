@@ -55,5 +55,8 @@ func (w *Writer) Include(ctx context.Context, ref Ref, before Included, found fu
 		wk.use(ordinal)
 	}
 	w.workers <- wk
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.included[ref] = packs
 	return Included{ref, packs}, nil
 }

@@ -214,9 +214,11 @@ func (w *Writer) worker(ctx context.Context) (*worker, error) {
 }
 
 // part returns the part of the image that leaf i covers.
-func (p *put) part(i int) extent.Extent {
+func (p *put) part(i int) extent.Extent { return leafPart(i, p.size) }
+
+func leafPart(i int, size int64) extent.Extent {
 	off := int64(i) * object.LeafBytes
-	return extent.Extent{Off: off, Len: min(object.LeafBytes, p.size-off)}
+	return extent.Extent{Off: off, Len: min(object.LeafBytes, size-off)}
 }
 
 // account adds leaves to the statistics and reports progress. It calls Progress with the lock
@@ -251,6 +253,7 @@ func (p *put) complete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p.image.top = holders{slices.Clone(wk.holders.packs), slices.Clone(wk.holders.runs)}
 	for ordinal := range p.inherited {
 		wk.use(ordinal)
 	}

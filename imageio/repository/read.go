@@ -11,6 +11,8 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
+	"fermata/imageio/pack"
+	"fermata/imageio/packstore"
 	"fermata/imageio/tree"
 )
 
@@ -40,8 +42,15 @@ func (r *Repository) NewReader(ctx context.Context, packs []string) (*Reader, er
 //
 // On error: ErrCorrupt names the missing pack or object.
 func (r *Repository) CheckReadable(ctx context.Context, m *manifest.Manifest) error {
-	objects, err := tree.Open(ctx, r.Packs, m.Packs)
+	ids, err := packstore.ParseIDs(m.Packs)
+	if err != nil {
+		return err
+	}
+	objects, err := tree.Load(ctx, r.Packs, ids, func(pack.ID, *pack.Object) bool { return false }) // without an index
 	if err != nil || objects.FirstFailed == nil {
+		return err
+	}
+	if objects, err = tree.Open(ctx, r.Packs, m.Packs); err != nil {
 		return err
 	}
 	return objects.Complete(ctx, m)

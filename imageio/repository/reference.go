@@ -36,6 +36,19 @@ func (p *referencePacks) add(id pack.ID, ref *pack.Reference) {
 	p.packs[ref.File][id] = ref.Part.Number
 }
 
+// all returns all reference packs.
+func (p *referencePacks) all() map[pack.ID]bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	all := map[pack.ID]bool{}
+	for _, ofFile := range p.packs {
+		for id := range ofFile {
+			all[id] = true
+		}
+	}
+	return all
+}
+
 // of returns a pack for each part of a file that has one. If several nodes have described a part,
 // all choose the same pack.
 func (p *referencePacks) of(f basefile.File, x *index.Index) map[uint32]pack.ID {

@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
+	"fermata/imageio/tree"
 )
 
 // WriterConfig names the round that a Writer writes for, and its node.
@@ -51,14 +52,16 @@ type Writer struct {
 	endMu sync.Mutex // serialises Finish and Abort
 	ended bool       // guarded by endMu
 
-	mu     sync.Mutex
-	open   *pack.Writer       // guarded by mu; the pack being written, nil between packs
-	filled bool               // guarded by mu; reports whether a pack has been filled
-	own    map[pack.ID]uint32 // guarded by mu; ordinals of the packs that this Writer has finalised
-	stored uint64             // guarded by mu; size of the packs in own
-	unique uint64             // guarded by mu; uncompressed bytes of new pages
-	images []*Image           // guarded by mu; complete images, which Finish settles
-	err    error              // guarded by mu; the error that sticks
+	mu       sync.Mutex
+	open     *pack.Writer         // guarded by mu; the pack being written, nil between packs
+	filled   bool                 // guarded by mu; reports whether a pack has been filled
+	own      map[pack.ID]uint32   // guarded by mu; ordinals of the packs that this Writer has finalised
+	stored   uint64               // guarded by mu; size of the packs in own
+	unique   uint64               // guarded by mu; uncompressed bytes of new pages
+	images   []*Image             // guarded by mu; complete images, which Finish settles
+	included map[Ref]tree.PackSet // guarded by mu; results of Include
+	settled  map[Ref]*Image       // guarded by mu; the same after Finish
+	err      error                // guarded by mu; the error that sticks
 }
 
 // maxFinalising is how many packs may wait for the disk while the next one is filled: one to
@@ -95,6 +98,8 @@ func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 		workers: make(chan *worker, r.cfg.Workers),
 		closing: make(chan struct{}),
 		own:     map[pack.ID]uint32{},
+
+		included: map[Ref]tree.PackSet{},
 	}
 	w.finalising.SetLimit(maxFinalising)
 	for range r.cfg.Workers {
@@ -224,8 +229,10 @@ func (w *Writer) keep(img *Image) {
 func (w *Writer) settleImages() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.settled = map[Ref]*Image{}
 	for _, img := range w.images {
 		img.settle(w.own)
+		w.settled[img.Ref] = img
 	}
 	w.images = nil
 }

@@ -201,6 +201,9 @@ func (rd *Reader) fetchMoved(ctx context.Context, to pack.ID, batch []Want, deli
 
 // movedTo returns the locations of the reader's objects in a pack that others have moved to.
 func (rd *Reader) movedTo(ctx context.Context, to pack.ID) (map[object.ID]index.Location, error) {
+	if err := rd.ReadTrailers(ctx); err != nil { // the result is kept, so it must cover all objects
+		return nil, err
+	}
 	if err := rd.loading.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (rd *Reader) fetchNodes(ctx context.Context, ids []object.ID, kind object.K
 		if id.IsZero() {
 			continue
 		}
-		w, ok, err := rd.Locate(id, kind, int64(i))
+		w, ok, err := rd.find(ctx, id, kind, int64(i))
 		if err != nil {
 			return err
 		}
@@ -71,6 +71,9 @@ func (rd *Reader) fetchNodes(ctx context.Context, ids []object.ID, kind object.K
 func (rd *Reader) branches(ctx context.Context, ref object.Ref, each func(i int, data []byte) error) ([]object.ID, error) {
 	if ref.ID.IsZero() {
 		return nil, errors.New("the reference names no image")
+	}
+	if err := rd.learn(ctx, ref, topPacks); err != nil {
+		return nil, err
 	}
 	var root object.Root
 	read := false
@@ -131,6 +134,9 @@ const WindowLeaves = 1024
 // all zeros. The tag of a want is the page number. from and to are the offsets of the
 // window in the image.
 func (rd *Reader) Pages(ctx context.Context, ref object.Ref, visit func(wants []Want, from, to int64) error) error {
+	if err := rd.learn(ctx, ref, allPacks); err != nil {
+		return err
+	}
 	leaves, err := rd.Leaves(ctx, ref)
 	if err != nil {
 		return err
@@ -166,7 +172,7 @@ func (rd *Reader) pagesOf(ctx context.Context, ref object.Ref, leaves []object.I
 			if id.IsZero() {
 				continue
 			}
-			w, ok, err := rd.Locate(id, object.KindPage, firstPage+int64(n))
+			w, ok, err := rd.find(ctx, id, object.KindPage, firstPage+int64(n))
 			if err != nil {
 				return &missingError{err}
 			}

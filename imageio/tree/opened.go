@@ -73,8 +73,7 @@ func (o *Opened) read(ctx context.Context, p []byte, off int64) error {
 	clear(p)
 	var wants []Want
 	err := o.eachPage(ctx, extent.Extent{Off: off, Len: int64(len(p))}, func(page int64, id object.ID) error {
-		w, _, err := o.rd.Locate(id, object.KindPage, page)
-		w.cached = true
+		w, err := o.findIn(ctx, int(page/object.Fanout), id, object.KindPage, page)
 		wants = append(wants, w)
 		return err
 	})
@@ -143,24 +142,24 @@ func (o *Opened) Leaf(ctx context.Context, i int) ([]object.ID, error) {
 	if i >= count {
 		return nil, nil
 	}
-	leaves, err := o.rd.children(ctx, nodeKey{o.branches[branch], object.KindBranch, min(object.Fanout, count-branch*object.Fanout)})
+	leaves, err := o.children(ctx, i, nodeKey{o.branches[branch], object.KindBranch, min(object.Fanout, count-branch*object.Fanout)})
 	if err != nil || leaves == nil {
 		return nil, err
 	}
-	return o.rd.children(ctx, nodeKey{leaves[i%object.Fanout], object.KindLeaf, o.ref.PagesBelow(i, i+1)})
+	return o.children(ctx, i, nodeKey{leaves[i%object.Fanout], object.KindLeaf, o.ref.PagesBelow(i, i+1)})
 }
 
-// children returns the children of a node through the caches, or nil for a node of zeros.
-func (rd *Reader) children(ctx context.Context, node nodeKey) ([]object.ID, error) {
+// children returns the children of a node on the way to a leaf through the caches, or nil for a node of zeros.
+func (o *Opened) children(ctx context.Context, leaf int, node nodeKey) ([]object.ID, error) {
+	rd := o.rd
 	if node.id.IsZero() {
 		return nil, nil
 	}
 	return rd.nodeCache.get(ctx, node, func() (ids []object.ID, _ error) {
-		w, _, err := rd.Locate(node.id, node.kind, 0)
+		w, err := o.findIn(ctx, leaf, node.id, node.kind, 0)
 		if err != nil {
 			return nil, err
 		}
-		w.cached = true
 		err = rd.Fetch(ctx, []Want{w}, func(run []byte, batch []Want) (err error) {
 			data := run[batch[0].Loc.Offset:][:batch[0].Loc.Length]
 			if ids, err = object.DecodeNode(make([]object.ID, 0, node.children), data, node.kind, node.children); err != nil {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"slices"
 	"sync"
 
@@ -14,7 +15,6 @@ import (
 
 	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
-	"fermata/imageio/frame"
 	"fermata/imageio/index"
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
@@ -44,6 +44,7 @@ type Reader struct {
 	store   *packstore.Store                 // immutable
 	want    func(pack.ID, *pack.Object) bool // immutable; selects the objects in Index; nil: all
 	decoder *pack.Decoder
+	guided  *guided // immutable; nil unless the Reader comes from OpenGuided
 
 	runCache  cache[runKey, []byte]       // for opened images
 	nodeCache cache[nodeKey, []object.ID] // for opened images
@@ -71,10 +72,8 @@ func Open(ctx context.Context, store *packstore.Store, packs []string) (*Reader,
 	if err != nil {
 		return nil, err
 	}
-	for _, id := range rd.Packs {
-		if err := rd.Failed[id]; err != nil && (len(rd.Failed) == len(rd.Packs) || errors.Is(err, frame.ErrNewerFormat)) {
-			return nil, err
-		}
+	if err := rd.usable(); err != nil {
+		return nil, err
 	}
 	return rd, nil
 }
@@ -83,6 +82,23 @@ func Open(ctx context.Context, store *packstore.Store, packs []string) (*Reader,
 // that the reader knows; nil selects all. Errors of single packs are in Failed; the returned
 // error never belongs to a single pack.
 func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(pack.ID, *pack.Object) bool) (*Reader, error) {
+	rd := newReader(store, ids, want)
+	if want == nil {
+		objects, err := store.AboutObjects(ctx, rd.Packs)
+		if err != nil {
+			return nil, err
+		}
+		rd.Index.Reserve(objects)
+	}
+	failed, err := rd.addPacks(ctx, rd.Packs)
+	if err != nil {
+		return nil, err
+	}
+	rd.noteFailed(failed)
+	return rd, nil
+}
+
+func newReader(store *packstore.Store, ids []pack.ID, want func(pack.ID, *pack.Object) bool) *Reader {
 	ids = slices.Clone(ids)
 	slices.SortFunc(ids, func(a, b pack.ID) int { return bytes.Compare(a[:], b[:]) })
 	ids = slices.Compact(ids)
@@ -90,37 +106,39 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 		files:   map[uint32]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
 	rd.runCache.limit, rd.nodeCache.limit = cachedRuns, cachedNodes
-	var mu sync.Mutex // guards rd.Failed
-	if want == nil {
-		objects, err := store.AboutObjects(ctx, ids)
-		if err != nil {
-			return nil, err
-		}
-		rd.Index.Reserve(objects)
-	}
-	err := store.Trailers(ctx, ids, func(i int, id pack.ID, t *pack.Trailer, err error) error {
+	return rd
+}
+
+// addPacks reads the trailers of packs, and returns the errors of those that cannot be read.
+func (rd *Reader) addPacks(ctx context.Context, ids []pack.ID) (map[pack.ID]error, error) {
+	var mu sync.Mutex
+	failed := map[pack.ID]error{} // guarded by mu
+	err := rd.store.Trailers(ctx, ids, func(i int, id pack.ID, t *pack.Trailer, err error) error {
 		if errors.Is(err, fs.ErrNotExist) && !errors.Is(err, damage.ErrCorrupt) {
 			err = damage.New(pack.Name(id), err)
 		}
 		if err != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			rd.Failed[ids[i]] = err
+			failed[ids[i]] = err
 			return nil
 		}
 		runs, objects := t.Contents()
 		rd.add(id, t.Reference, runs, rd.wanted(id, objects))
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	for _, id := range ids {
+	return failed, err
+}
+
+// noteFailed sets Failed and FirstFailed.
+func (rd *Reader) noteFailed(failed map[pack.ID]error) {
+	clear(rd.Failed)
+	maps.Copy(rd.Failed, failed)
+	for _, id := range rd.Packs {
 		if rd.FirstFailed = rd.Failed[id]; rd.FirstFailed != nil {
 			break
 		}
 	}
-	return rd, nil
 }
 
 // add makes the runs of a pack readable, and its objects known. It returns the ordinal of the

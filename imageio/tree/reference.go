@@ -100,6 +100,9 @@ func (f *fetcher) readReferred(ctx context.Context, file basefile.File, batch []
 //
 // On error: basefile.ErrUnusable names the file.
 func (rd *Reader) CheckBases(ctx context.Context, ref object.Ref) error {
+	if err := rd.learn(ctx, ref, referencePacks); err != nil {
+		return err
+	}
 	doubtful := map[uint32]bool{}
 	opens := map[basefile.File]bool{}
 	for _, ordinal := range rd.Ordinals() {

@@ -64,6 +64,9 @@ func (rd *Reader) lose(w Want, known bool, cause error) error {
 // spares returns the locations of objects besides the one in the index, in the order of
 // their packs. The first call reads all trailers again.
 func (rd *Reader) spares(ctx context.Context) (map[object.ID][]index.Location, error) {
+	if err := rd.ReadTrailers(ctx); err != nil {
+		return nil, err
+	}
 	if err := rd.loading.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -101,6 +104,9 @@ func (rd *Reader) findSpares(ctx context.Context) (map[object.ID][]index.Locatio
 		return nil
 	})
 	for o, places := range copies {
+		if first, known := rd.Index.Lookup(o); known && rd.guided != nil { // another copy may have come first before
+			places = append(places, first)
+		}
 		slices.SortFunc(places, func(a, b index.Location) int {
 			x, y := rd.Index.PackID(a.Pack), rd.Index.PackID(b.Pack)
 			return cmp.Or(bytes.Compare(x[:], y[:]), cmp.Compare(a.Run, b.Run), cmp.Compare(a.Offset, b.Offset))
