@@ -14,7 +14,7 @@ const pageBytes = 4096
 
 // Data returns which of the size bytes of f from offset base on are not holes (lseek(2), SEEK_DATA
 // and SEEK_HOLE). The ranges are relative to base and page-aligned. If the file does not support
-// that, the whole range counts as data. If f is /proc/PID/mem, the range must be anonymous memory.
+// that, the whole range counts as data. If f is /proc/PID/mem, the range must be private memory.
 func Data(f *os.File, base, size int64) (extent.Set, error) {
 	if isProcessMemory(f) {
 		return anonymousData(f, base, size)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -28,6 +29,9 @@ const (
 
 // Protected reports whether the page is write-protected with userfaultfd. Linux shows that since 5.14.
 func (e PageEntry) Protected() bool { return e&entryProtected != 0 }
+
+// Exists reports whether the process has the page, in memory or in swap space.
+func (e PageEntry) Exists() bool { return e&(entryPresent|entrySwapped) != 0 }
 
 // PageTableBytes is the most memory that a PageTable describes.
 const PageTableBytes = 512 * pageBytes
@@ -71,9 +75,26 @@ func isProcessMemory(f *os.File) bool {
 	return is
 }
 
+// mapsFile reports whether the memory of a process at an address is the mapping of a file (proc_pid_maps(5)).
+func mapsFile(mem *os.File, addr uint64) (bool, error) {
+	maps, err := os.ReadFile(filepath.Join(filepath.Dir(mem.Name()), "maps"))
+	for line := range strings.Lines(string(maps)) {
+		var begin, end, offset, inode uint64
+		var mode, device string
+		_, err := fmt.Sscanf(line, "%x-%x %s %x %s %d", &begin, &end, &mode, &offset, &device, &inode)
+		if err == nil && addr >= begin && addr < end {
+			return inode != 0, nil
+		}
+	}
+	return false, err
+}
+
 // anonymousData is Data for anonymous memory of a process. A page is a hole if it does not exist, or if it is
 // the kernel's shared page of zeros.
 func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
+	if file, err := mapsFile(mem, uint64(base)); err != nil || file { // the file has pages that the process has not mapped
+		return extent.Of(extent.Extent{Len: size}.RoundOut(pageBytes)), err
+	}
 	pagemap, err := os.Open(filepath.Join(filepath.Dir(mem.Name()), "pagemap"))
 	if err != nil {
 		return set, err

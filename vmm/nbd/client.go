@@ -101,6 +101,16 @@ func (c *Client) Trim(ctx context.Context, off int64, length uint32) error {
 	return c.exchange(ctx, func() error { return c.request(commandTrim, off, length, noData) })
 }
 
+// WriteAt writes p, of at most 32 MiB, to the export. Errors are as for Flush.
+func (c *Client) WriteAt(ctx context.Context, p []byte, off int64) error {
+	return c.exchange(ctx, func() error {
+		if _, err := c.conn.Write(append(c.appendRequest(nil, commandWrite, 0, off, uint32(len(p))), p...)); err != nil {
+			return err
+		}
+		return c.reply(noData)
+	})
+}
+
 // exchange runs requests and their replies until ctx ends. The end of the connection is
 // io.ErrUnexpectedEOF, so that nobody takes it for the end of the export.
 func (c *Client) exchange(ctx context.Context, requests func() error) error {
@@ -124,6 +134,11 @@ func (c *Client) request(command uint16, off int64, length uint32, data func(chu
 	if _, err := c.conn.Write(c.appendRequest(nil, command, 0, off, length)); err != nil {
 		return err
 	}
+	return c.reply(data)
+}
+
+// reply reads the reply to the last request, as request says.
+func (c *Client) reply(data func(chunk) error) error {
 	var failure error
 	for {
 		r, err := c.next()

@@ -59,3 +59,19 @@ func count(a, b Clusters, from, to int64) (n int64) {
 	}
 	return n
 }
+
+// Parts returns the clusters as parts of a disk of size bytes. It is the inverse of ClustersOf.
+func (c Clusters) Parts(size int64) (parts extent.Set) {
+	for i := int64(0); i < int64(len(c))*8; i++ {
+		if c[i/8] == 0 {
+			i |= 7
+			continue
+		}
+		first := i
+		for c.Has(i) {
+			i++
+		}
+		parts.Add(extent.Extent{Off: first * ClusterBytes, Len: (i - first) * ClusterBytes})
+	}
+	return parts.Within(extent.Extent{Len: size})
+}

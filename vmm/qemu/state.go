@@ -39,6 +39,8 @@ type State struct {
 
 	// AnonymousMemory is where the process has the guest's RAM, if Config.AnonymousRAM is set.
 	AnonymousMemory []vmm.Memory `json:"anonymous_memory,omitempty"`
+	// OverBases says that AnonymousMemory is the result of Machine.OverBases instead.
+	OverBases bool `json:"over_bases,omitempty"`
 
 	// Foreign is set for an adopted machine. We have no RAM file, console or log for
 	// such a machine, and must not remove its sockets.

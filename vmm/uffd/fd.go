@@ -4,7 +4,8 @@
 //
 // The other process itself creates the descriptor (Take, package inject), but then only
 // the caller holds it. When the caller dies, the kernel drops all protection and wakes
-// all waiting threads. The other process therefore never hangs because of us.
+// all waiting threads. The other process therefore never hangs because of us. Memory whose pages are
+// still missing needs the opposite; see Plant.
 //
 // The package only reports faults. The caller decides what to do about them.
 //
@@ -74,7 +75,10 @@ type Process struct {
 // The process must be permitted to handle faults in the kernel as well (CAP_SYS_PTRACE,
 // or vm.unprivileged_userfaultfd=1). Otherwise we must be permitted to open
 // /dev/userfaultfd (Linux 6.1), which Take then lends to the process.
-func Take(ctx context.Context, p Process) (*FD, error) {
+func Take(ctx context.Context, p Process) (*FD, error) { return take(ctx, p, false) }
+
+// take is Take. If keep is set, the process keeps the original.
+func take(ctx context.Context, p Process, keep bool) (*FD, error) {
 	process, err := unix.PidfdOpen(p.PID, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil, fmt.Errorf("take userfaultfd of process %d: %w", p.PID, ErrGone)
@@ -82,9 +86,9 @@ func Take(ctx context.Context, p Process) (*FD, error) {
 	if err != nil {
 		return nil, fmt.Errorf("take userfaultfd of process %d: pidfd_open: %w", p.PID, err)
 	}
-	file, err := takeFrom(ctx, p.PID, process, unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK)
+	file, err := takeFrom(ctx, p.PID, process, keep, unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK)
 	if errors.Is(err, unix.EPERM) && p.Lend != nil {
-		file, err = takeByDevice(ctx, p, process)
+		file, err = takeByDevice(ctx, p, process, keep)
 	}
 	switch {
 	case err == nil:
@@ -101,7 +105,7 @@ func Take(ctx context.Context, p Process) (*FD, error) {
 // takeByDevice is like takeFrom, but uses /dev/userfaultfd. Only the mode of that file
 // determines who may use it (fs/userfaultfd.c). So we open it, and the process uses our
 // descriptor.
-func takeByDevice(ctx context.Context, p Process, process int) (file int, err error) {
+func takeByDevice(ctx context.Context, p Process, process int, keep bool) (file int, err error) {
 	device, err := os.OpenFile("/dev/userfaultfd", os.O_RDWR, 0)
 	if err != nil {
 		return -1, errors.Join(unix.EPERM, err)
@@ -111,12 +115,12 @@ func takeByDevice(ctx context.Context, p Process, process int) (file int, err er
 	if err != nil {
 		return -1, err
 	}
-	file, err = takeFrom(ctx, p.PID, process, unix.SYS_IOCTL, uintptr(number), ioctlNew, unix.O_CLOEXEC|unix.O_NONBLOCK)
+	file, err = takeFrom(ctx, p.PID, process, keep, unix.SYS_IOCTL, uintptr(number), ioctlNew, unix.O_CLOEXEC|unix.O_NONBLOCK)
 	return orClose(file, errors.Join(err, done()))
 }
 
 // takeFrom makes the process create a userfaultfd with the given system call.
-func takeFrom(ctx context.Context, pid, process int, call uintptr, args ...uintptr) (file int, err error) {
+func takeFrom(ctx context.Context, pid, process int, keep bool, call uintptr, args ...uintptr) (file int, err error) {
 	file = -1
 	err = inject.With(ctx, pid, func(t *inject.Thread) (err error) {
 		theirs, err := t.Syscall(call, args...)
@@ -125,6 +129,9 @@ func takeFrom(ctx context.Context, pid, process int, call uintptr, args ...uintp
 		}
 		if file, err = unix.PidfdGetfd(process, int(theirs), 0); err != nil {
 			err = os.NewSyscallError("pidfd_getfd", err)
+		}
+		if keep && err == nil {
+			return nil
 		}
 		if _, closeErr := t.Syscall(unix.SYS_CLOSE, theirs); closeErr != nil {
 			err = errors.Join(err, fmt.Errorf("close the process's copy: %w", closeErr))
@@ -156,18 +163,25 @@ func newFD(file, pid, process int) (*FD, error) {
 	u := &FD{pid: pid, process: process, file: file, wakeFD: -1, pagemap: -1}
 	err := enable(file)
 	if err == nil {
-		u.pagemap, err = openPagemap(pid)
-	}
-	if err == nil {
-		if u.wakeFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK); err != nil {
-			err = os.NewSyscallError("eventfd", err)
-		}
+		err = u.openHelpers()
 	}
 	if err != nil {
 		return nil, errors.Join(err, u.closeFiles())
 	}
 	return u, nil
 }
+
+// openHelpers opens the descriptors that u needs besides the userfaultfd.
+func (u *FD) openHelpers() (err error) {
+	if u.pagemap, err = openPagemap(u.pid); err != nil {
+		return err
+	}
+	u.wakeFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	return os.NewSyscallError("eventfd", err)
+}
+
+// linkOfDescriptor is the target of a userfaultfd's link in /proc/PID/fd.
+const linkOfDescriptor = "anon_inode:[userfaultfd]"
 
 // Register registers the range, so that it can be protected. The range must consist of
 // anonymous, shared (tmpfs) or huge-page memory, else the error is EINVAL. It is EBUSY if
@@ -194,7 +208,7 @@ func Revoke(holder, fd int, ranges []Range) error {
 	}
 	defer unix.Close(file)
 	link, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", file))
-	if err == nil && link != "anon_inode:[userfaultfd]" {
+	if err == nil && link != linkOfDescriptor {
 		err = fmt.Errorf("its descriptor %d is %s", fd, link)
 	}
 	if err != nil {

@@ -206,7 +206,7 @@ func TestTakeByDevice_ClosesItsFileOnError(t *testing.T) {
 		})
 		return number, func() error { return broken }, err
 	}
-	if file, err := takeByDevice(t.Context(), Process{PID: pid, Lend: lend}, process); file != -1 || !errors.Is(err, broken) {
+	if file, err := takeByDevice(t.Context(), Process{PID: pid, Lend: lend}, process, false); file != -1 || !errors.Is(err, broken) {
 		t.Errorf("took descriptor %d, %v; want none and the error of done", file, err)
 	}
 	links, err := filepath.Glob("/proc/self/fd/*")

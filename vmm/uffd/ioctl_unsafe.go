@@ -3,6 +3,7 @@ package uffd
 import (
 	"fmt"
 	"os"
+	"runtime"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -23,8 +24,11 @@ const (
 
 	featureWriteProtect = 1 << 0 // UFFD_FEATURE_PAGEFAULT_FLAG_WP
 
-	modeRegisterWP     = 1 << 1 // UFFDIO_REGISTER_MODE_WP
-	modeWriteProtectWP = 1 << 0 // UFFDIO_WRITEPROTECT_MODE_WP
+	modeRegisterMissing = 1 << 0 // UFFDIO_REGISTER_MODE_MISSING
+	modeCopyDontWake    = 1 << 0 // UFFDIO_COPY_MODE_DONTWAKE
+	modeCopyWP          = 1 << 1 // UFFDIO_COPY_MODE_WP
+	modeRegisterWP      = 1 << 1 // UFFDIO_REGISTER_MODE_WP
+	modeWriteProtectWP  = 1 << 0 // UFFDIO_WRITEPROTECT_MODE_WP
 
 	eventPagefault   = 0x12   // UFFD_EVENT_PAGEFAULT
 	flagWriteProtect = 1 << 1 // UFFD_PAGEFAULT_FLAG_WP
@@ -69,12 +73,14 @@ func enable(file int) error {
 	return nil
 }
 
-func register(file int, r Range) error {
-	a := registerArgument{addr: r.Addr, len: r.Len, mode: modeRegisterWP}
+func register(file int, r Range) error { return registerAs(file, r, modeRegisterWP) }
+
+func registerAs(file int, r Range, mode uint64) error {
+	a := registerArgument{addr: r.Addr, len: r.Len, mode: mode}
 	if err := ioctl(file, ioctlRegister, unsafe.Pointer(&a)); err != nil {
 		return err
 	}
-	if a.ioctls&(1<<(ioctlWriteProtect&0xff)) == 0 {
+	if mode&modeRegisterWP != 0 && a.ioctls&(1<<(ioctlWriteProtect&0xff)) == 0 {
 		return fmt.Errorf("the kernel cannot write-protect this type of memory: %w", unix.EINVAL)
 	}
 	return nil
@@ -88,7 +94,11 @@ func unregister(file int, r Range) error {
 	if err := ioctl(file, ioctlUnregister, unsafe.Pointer(&a)); err != nil {
 		return err
 	}
-	a = rangeArgument{addr: r.Addr, len: r.Len}
+	return wake(file, r)
+}
+
+func wake(file int, r Range) error {
+	a := rangeArgument{addr: r.Addr, len: r.Len}
 	return ioctl(file, ioctlWake, unsafe.Pointer(&a))
 }
 
@@ -103,6 +113,18 @@ func writeProtect(file int, r Range, protect bool) error {
 func copyTo(file int, r Range, from uint64) error {
 	a := copyArgument{to: r.Addr, from: from, len: r.Len}
 	return ioctl(file, ioctlCopy, unsafe.Pointer(&a))
+}
+
+// copyBytes creates pages from data, and returns how many bytes it has copied.
+//
+// Why unsafe: the kernel takes the address of data as a number. Why safe: the Pinner keeps data alive and in its place.
+func copyBytes(file int, addr uint64, data []byte, mode uint64) (int, error) {
+	var pinner runtime.Pinner
+	pinner.Pin(unsafe.SliceData(data))
+	defer pinner.Unpin()
+	a := copyArgument{to: addr, from: addressOf(data), len: uint64(len(data)), mode: mode}
+	err := ioctl(file, ioctlCopy, unsafe.Pointer(&a))
+	return int(max(int64(a.copied), 0)), err
 }
 
 // addressOf returns the address of a mapping.

@@ -31,13 +31,17 @@ func openPagemap(pid int) (int, error) {
 // and when they split a huge page that contains zeros. Only Protect brings it back. So a page that is
 // protected now has been protected ever since the last Protect.
 func (u *FD) Exposed(r Range, found func(addr uint64)) error {
+	return u.exposed(r, descriptor.PageEntry.Protected, found)
+}
+
+func (u *FD) exposed(r Range, safe func(descriptor.PageEntry) bool, found func(addr uint64)) error {
 	return u.do("read the page tables of", r, func(int, Range) error {
 		var table descriptor.PageTable
 		for addr := r.Addr; addr < r.End(); addr += descriptor.PageTableBytes {
 			if err := table.Read(u.pagemap, addr, r.End()); err != nil {
 				return err
 			}
-			if allProtected(&table) {
+			if allSafe(&table, safe) {
 				continue
 			}
 			// Entries of hugetlbfs are read without a lock, and are empty for a moment when a page moves.
@@ -45,7 +49,7 @@ func (u *FD) Exposed(r Range, found func(addr uint64)) error {
 				return err
 			}
 			for i := range table.Len() {
-				if !table.At(i).Protected() {
+				if !safe(table.At(i)) {
 					found(addr + uint64(i)*smallPage)
 				}
 			}
@@ -54,9 +58,9 @@ func (u *FD) Exposed(r Range, found func(addr uint64)) error {
 	})
 }
 
-func allProtected(table *descriptor.PageTable) bool {
+func allSafe(table *descriptor.PageTable, safe func(descriptor.PageEntry) bool) bool {
 	for i := range table.Len() {
-		if !table.At(i).Protected() {
+		if !safe(table.At(i)) {
 			return false
 		}
 	}

@@ -13,6 +13,8 @@ import (
 // once if a signal interrupts its thread.
 type Fault struct {
 	Addr uint64 // address of the page
+	// Missing says that it is any access to a page that does not exist, and that it waits for Wake; see RegisterMissing.
+	Missing bool
 }
 
 // batch is the maximum number of faults in one read. Usually fewer threads of a guest
@@ -82,8 +84,5 @@ func (m message) fault() (Fault, error) {
 	if m.event != eventPagefault {
 		return Fault{}, fmt.Errorf("userfaultfd reported event %#x, which was not requested", m.event)
 	}
-	if m.flags&flagWriteProtect == 0 {
-		return Fault{}, fmt.Errorf("userfaultfd reported a fault with flags %#x at %#x, which is not a write to a protected page", m.flags, m.address)
-	}
-	return Fault{Addr: m.address}, nil
+	return Fault{Addr: m.address, Missing: m.flags&flagWriteProtect == 0}, nil
 }

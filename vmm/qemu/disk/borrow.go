@@ -180,6 +180,11 @@ func (d *Disks) Read(ctx context.Context, b blockdev.Disk) (*nbd.Client, error) 
 // That is no longer the node on which we have put the filter if the owner has since added an overlay or
 // started a job.
 func (d *Disks) below(ctx context.Context, filterNode string) (string, error) {
+	return d.child(ctx, filterNode, "file")
+}
+
+// child returns the node that another one uses in a role, or "" if QEMU does not say.
+func (d *Disks) child(ctx context.Context, parent, role string) (string, error) {
 	var graph struct {
 		Nodes []struct {
 			ID   uint64
@@ -196,7 +201,7 @@ func (d *Disks) below(ctx context.Context, filterNode string) (string, error) {
 		names[n.ID] = n.Name
 	}
 	for _, e := range graph.Edges {
-		if names[e.Parent] == filterNode && e.Name == "file" {
+		if names[e.Parent] == parent && e.Name == role {
 			return names[e.Child], nil
 		}
 	}

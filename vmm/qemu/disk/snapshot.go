@@ -90,18 +90,7 @@ func (d *Disks) Snapshot(ctx context.Context, disk string, scratch *os.File, lim
 		return nil, err
 	}
 	defer d.changing.Release(1)
-	r := d.records[disk]
-	if r == nil {
-		r = &record{}
-		d.records[disk] = r
-	}
-	if r.newest != nil && r.newest.kept.Load() {
-		r.kept = r.newest.opened
-	}
-	if r.disturbed != "" {
-		r.kept = baseline{lost: r.disturbed}
-	}
-	r.newest, r.disturbed = nil, ""
+	r := d.current(disk)
 	if err := d.tidy(ctx); err != nil {
 		return nil, fmt.Errorf("remove earlier snapshots: %w", err)
 	}

@@ -1,0 +1,130 @@
+package devstate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/protocol/wait"
+	"fermata/vmm"
+	"fermata/vmm/qcow2"
+	"fermata/vmm/qmp"
+)
+
+// reloadName is the name of the block node and of the job with which QEMU loads a state again.
+const reloadName = "fermata-state"
+
+// CanReload returns an error unless Reload is possible for a machine and a state. It changes nothing.
+func CanReload(ctx context.Context, m Machine, record []byte) error {
+	state, err := decodeRecord(record)
+	if err != nil {
+		return err
+	}
+	if state.method != methodXen || len(state.blocks) == 0 {
+		return fmt.Errorf("%w: the checkpoint's device state is of a kind that needs a new QEMU", vmm.ErrUnsupported)
+	}
+	// Reload resets the machine, and a reset copies these files into guest memory again (rom_reset in hw/core/loader.c).
+	roms, err := m.Monitor.Human(ctx, "info roms")
+	if err == nil && strings.Contains(roms, "mem=ram") {
+		err = fmt.Errorf("%w: QEMU would load the guest's kernel over its memory", vmm.ErrUnsupported)
+	}
+	return err
+}
+
+// Reload is Load for a machine that has run, and is paused. It uses snapshot-load, because the commands that load a
+// stream directly abort on such a machine.
+//
+// On error: the machine may have been reset, and must not run.
+func Reload(ctx context.Context, m Machine, record []byte) (err error) {
+	state, err := decodeRecord(record)
+	if err != nil {
+		return err
+	}
+	if err := m.checkSize(int64(len(state.stream))); err != nil {
+		return err
+	}
+	stream, err := m.incomingStream(state.stream, state.blocks)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(m.ignoreShared(ctx, false), m.keepQuiet(ctx), m.addState(ctx, stream)); err != nil {
+		return err
+	}
+	err = m.Monitor.Execute(ctx, "snapshot-load", struct {
+		Job     string   `json:"job-id"`
+		Tag     string   `json:"tag"`
+		State   string   `json:"vmstate"`
+		Devices []string `json:"devices"`
+	}{reloadName, qcow2.StateTag, reloadName, []string{reloadName}}, nil)
+	if err == nil {
+		err = m.awaitReloaded(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return m.Monitor.Batch(ctx,
+		&qmp.Call{Name: "job-dismiss", Arguments: map[string]string{"id": reloadName}},
+		&qmp.Call{Name: "blockdev-del", Arguments: map[string]string{"node-name": reloadName}})
+}
+
+// stateNode is BlockdevOptions for an image in memory.
+type stateNode struct {
+	Driver   string          `json:"driver"`
+	Name     string          `json:"node-name,omitempty"`
+	Filename string          `json:"filename,omitempty"`
+	Locking  string          `json:"locking,omitempty"`
+	Cache    map[string]bool `json:"cache,omitempty"`
+	File     *stateNode      `json:"file,omitempty"`
+}
+
+// addState gives QEMU a block node with a snapshot of the stream.
+func (m Machine) addState(ctx context.Context, stream []byte) (err error) {
+	image, err := qcow2.WithState(stream)
+	if err != nil {
+		return err
+	}
+	fd, err := unix.MemfdCreate(reloadName, unix.MFD_CLOEXEC)
+	if err != nil {
+		return os.NewSyscallError("memfd_create", err)
+	}
+	file := os.NewFile(uintptr(fd), reloadName)
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if _, err := file.Write(image); err != nil {
+		return err
+	}
+	client, err := m.Monitor.Client(ctx)
+	if err != nil {
+		return err
+	}
+	set, err := client.AddFD(ctx, file)
+	if err != nil {
+		return m.Monitor.Explain(ctx, err)
+	}
+	err = m.Monitor.Execute(ctx, "blockdev-add", stateNode{
+		Driver: "qcow2", Name: reloadName, Cache: map[string]bool{"no-flush": true},
+		File: &stateNode{Driver: "file", Filename: fmt.Sprintf("/dev/fdset/%d", set.ID), Locking: "off"},
+	}, nil)
+	return errors.Join(err, m.Monitor.Explain(ctx, client.RemoveFD(ctx, set))) // the node keeps the file open
+}
+
+func (m Machine) awaitReloaded(ctx context.Context) error {
+	return wait.Backoff(ctx, loadPollFirst, loadPollMost, func() (bool, error) {
+		var jobs []struct{ ID, Status, Error string }
+		if err := m.Monitor.Execute(ctx, "query-jobs", nil, &jobs); err != nil {
+			return false, err
+		}
+		for _, job := range jobs {
+			if job.ID == reloadName && job.Error != "" {
+				return false, fmt.Errorf("QEMU cannot load the state: %s: %s", job.Error, m.Monitor.Said())
+			}
+			if job.ID == reloadName {
+				return job.Status == "concluded", nil
+			}
+		}
+		return false, errors.New("QEMU has lost the job that loads the state")
+	})
+}

@@ -1,0 +1,25 @@
+package qemu
+
+import (
+	"context"
+
+	"fermata/vmm/qemu/devstate"
+)
+
+// CanReloadDevices returns an error unless ReloadDevices can load this state. The guest may run.
+func (m *Machine) CanReloadDevices(ctx context.Context, state []byte) error {
+	return devstate.CanReload(ctx, m.devices, state)
+}
+
+// ReloadDevices is LoadDevices for a machine that has run, and that Stop has paused. RAM must already hold the memory
+// that belongs to the state.
+//
+// On error: the machine is unusable; Kill it.
+func (m *Machine) ReloadDevices(ctx context.Context, state []byte) error {
+	return m.inTurn(ctx, "load devices of guest", func() error {
+		if err := m.checkStopped(ctx); err != nil {
+			return err
+		}
+		return devstate.Reload(ctx, m.devices, state)
+	})
+}
