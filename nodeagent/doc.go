@@ -23,6 +23,8 @@
 //	fabric      is the Ethernet switch between guests
 //	fencer      isolates or ends guests whose lease has expired
 //	basecache   keeps the node's copies of stored base images
+//	pager       fills the memory of a guest that runs already
+//	rewind      takes a guest back to a checkpoint in its own QEMU
 //	lazyfile    is a local file that fetches its missing blocks
 //	journal     stores the node's promises
 //	admission   records which batch jobs may have guests here

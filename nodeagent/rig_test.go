@@ -142,6 +142,10 @@ func (m *fakeMachine) FlushDisks(ctx context.Context) error {
 	return nil
 }
 
+func (m *fakeMachine) CanReloadDevices(context.Context, []byte) error { return vmm.ErrUnsupported }
+
+func (m *fakeMachine) ReloadDevices(context.Context, []byte) error { return vmm.ErrUnsupported }
+
 func (m *fakeMachine) EndFlushes(context.Context) error { return nil }
 
 func (m *fakeMachine) DiskSizes(context.Context) (map[string]int64, error) {

@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -90,10 +91,12 @@ func (a *Agent) lostGuests(c *guest.Cluster) []*api.GuestStatus {
 // statusOf returns what the agent knows about a guest without asking its machine.
 func (a *Agent) statusOf(g *guest.Guest) *api.GuestStatus {
 	disks := a.lazy.Status(g)
+	memory, problem := a.lazy.Memory(g)
 	return &api.GuestStatus{
 		Cluster: g.Cluster, Name: g.Spec.Name, Node: a.cfg.Name, State: api.GuestState_GUEST_STATE_UNKNOWN,
 		MemoryBytes: g.Spec.MemoryBytes, Vcpus: g.Spec.Vcpus, Adopted: g.Adopted(), Epoch: g.Epoch,
-		DiskMissingBytes: uint64(disks.MissingBytes), Reason: disks.Problem, PinnedCpus: pinnedCPUs(g),
+		DiskMissingBytes: uint64(disks.MissingBytes), Reason: cmp.Or(problem, disks.Problem), PinnedCpus: pinnedCPUs(g),
+		Memory: memory,
 	}
 }
 
@@ -111,7 +114,11 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 	defer cancel()
 	s.Pid = int32(g.Machine.PID())
 	s.MemoryBytes, s.Vcpus = g.Owner().Size()
-	if status, explanation, err := a.host.Status(ctx, c, g); err == nil {
+	if s.Memory.GetWaiting() && s.State != api.GuestState_GUEST_STATE_DEAD { // QEMU would say that it runs, or nothing
+		if s.State = api.GuestState_GUEST_STATE_PAUSED; s.Memory.Damaged {
+			s.Ending = api.GuestEnding_GUEST_ENDING_HUNG
+		}
+	} else if status, explanation, err := a.host.Status(ctx, c, g); err == nil {
 		switch status {
 		case vmm.StatusRunning:
 			s.State = api.GuestState_GUEST_STATE_RUNNING

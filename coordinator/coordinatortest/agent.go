@@ -421,7 +421,7 @@ func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	info := &api.NodeInfo{
-		Features: api.Features(), Jobs: slices.Clone(a.jobs), JobMemoryBytes: maps.Clone(a.jobMemory),
+		Features: features(), Jobs: slices.Clone(a.jobs), JobMemoryBytes: maps.Clone(a.jobMemory),
 		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation),
@@ -503,4 +503,9 @@ func sortedKeys[V any](m map[string]V) []string {
 	}
 	slices.Sort(keys)
 	return keys
+}
+
+// features returns those of a real agent, except lazy memory: an Agent restores all at once, after DestroyGuests.
+func features() []string {
+	return slices.DeleteFunc(api.Features(), func(f string) bool { return f == api.FeatureLazyMemory })
 }

@@ -27,7 +27,7 @@ var ErrExposed = errors.New("guest memory lost its write protection during the c
 // Preconditions: the chunk is locked, and the next cut takes these units.
 func (t *Tracker) protect(ref chunkRef, first, n int) error {
 	protect := t.fd.Protect
-	if ref.region.anonymous {
+	if ref.region.anonymous && t.relay == nil { // with a relay, pages that do not exist fault anyway
 		protect = t.fd.ProtectAnonymous
 	}
 	if err := protect(ref.region.units(ref.index, first, n)); err != nil {
@@ -70,8 +70,12 @@ func (t *Tracker) exposed(ref chunkRef, ch *chunk, first, n int) (exposed bitmap
 	}
 	begin := r.units(ref.index, 0, 0).Addr
 	found := func(addr uint64) { exposed.set(int(int64(addr-begin) / r.unit)) }
+	look := t.fd.Exposed
+	if r.anonymous && t.relay != nil {
+		look = t.fd.ExposedPresent
+	}
 	for first, n := range closed.runs() {
-		if err := t.fd.Exposed(r.units(ref.index, first, n), found); err != nil {
+		if err := look(r.units(ref.index, first, n), found); err != nil {
 			return exposed, fmt.Errorf("memory %s: %w", r.name, err)
 		}
 	}

@@ -73,7 +73,8 @@ func trackOwn(t *testing.T, anonymous bool) *ownMemory {
 	u, err := uffd.New()
 	check(t, err)
 	check(t, u.Register(uffd.Range{Addr: b.Addr, Len: ownBytes}))
-	m := &ownMemory{Tracker: NewBudget(64<<20).track(u, []*region{r}), t: t, mem: mem}
+	m := &ownMemory{Tracker: NewBudget(64<<20).newTracker(u, []*region{r}), t: t, mem: mem}
+	m.start()
 	t.Cleanup(func() { check(t, m.Close()) })
 	return m
 }

@@ -35,7 +35,9 @@ type region struct {
 	unit   int64    // size of the smallest piece that can be protected by itself, in bytes; immutable
 	chunks []chunk  // the slice itself is immutable
 
-	anonymous bool // the block is not a mapping of a file; immutable
+	anonymous bool  // the block is read through the process, and has no file of its own; immutable
+	private   bool  // it is anonymous only where it was written, see Block; immutable
+	relay     Relay // see Tracker; immutable
 }
 
 // chunk is the state of one chunk of a region.
@@ -84,6 +86,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 func newRegion(b Block, m uffd.Mapping) *region {
 	r := &region{name: b.Name, file: b.File, base: b.Offset, addr: m.Addr, size: b.Size, unit: max(int64(m.PageBytes), pageBytes)}
 	r.anonymous = vmm.Memory{Addr: b.Addr, Offset: b.Offset}.OfProcess()
+	r.private = b.Private
 	r.chunks = make([]chunk, object.LeafCount(b.Size))
 	for i := range r.chunks {
 		r.chunks[i].images = noSlot
@@ -136,6 +139,10 @@ func (r *region) read(p []byte, off int64) error {
 		if err == unix.EINTR {
 			continue
 		}
+		if err == unix.EIO && r.anonymous && r.relay != nil { // a hole; see uffd.FD.RegisterMissing
+			n, err = min(len(p), int(pageBytes-off%pageBytes)), nil
+			clear(p[:n])
+		}
 		if err == nil && n == 0 {
 			err = io.ErrUnexpectedEOF
 		}
@@ -159,15 +166,21 @@ func (r *region) touch(set extent.Set, n uint64) {
 	}
 }
 
-// findData records which chunks are not holes.
+// findData records which chunks are not holes, or have not arrived yet.
 func (r *region) findData() error {
+	var missing extent.Set // first, because they may arrive meanwhile
+	for i := range r.chunks {
+		if !r.has(r.chunkExtent(i)) {
+			missing.Add(r.chunkExtent(i))
+		}
+	}
 	data, err := descriptor.Data(r.file, r.base, r.size)
 	if err != nil {
 		return err
 	}
 	for i := range r.chunks {
 		ch := &r.chunks[i]
-		has := data.Overlaps(r.chunkExtent(i))
+		has := data.Overlaps(r.chunkExtent(i)) || missing.Overlaps(r.chunkExtent(i))
 		ch.mu.Lock()
 		ch.data = has
 		ch.mu.Unlock()

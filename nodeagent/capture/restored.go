@@ -2,7 +2,6 @@ package capture
 
 import (
 	"context"
-	"fmt"
 
 	"fermata/imageio/extent"
 )
@@ -14,18 +13,26 @@ import (
 func (t *Tracker) Begin(ctx context.Context) error {
 	t.cuts.Store(1)
 	t.base = 1
-	return t.protectRest(ctx)
+	if t.relay == nil || t.regions[0].private {
+		return t.protectRest(ctx)
+	}
+	// Each page arrives protected. Holes of shared memory get their protection at the first Arm, for the check of the page
+	// tables. Anonymous memory needs none, and that call could conceal a loss.
+	for _, s := range t.stripes {
+		if s.region.anonymous {
+			s.protected = s.end
+		}
+	}
+	return nil
 }
 
 // Touch makes the next cut take parts of a block, as if the guest had written to them.
 //
 // Concurrency: as for Arm.
 func (t *Tracker) Touch(block string, parts extent.Set) error {
-	for _, r := range t.regions {
-		if r.name == block {
-			r.touch(parts, t.cuts.Load()+1)
-			return nil
-		}
+	r, err := t.region(block)
+	if err == nil {
+		r.touch(parts, t.cuts.Load()+1)
 	}
-	return fmt.Errorf("memory %s is not tracked", block)
+	return err
 }

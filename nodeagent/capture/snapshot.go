@@ -36,6 +36,8 @@ type Snapshot struct {
 	pool     *pool         // pre-images; immutable
 	hidden   Hidden        // immutable
 
+	lasts  context.Context // ends with the cut; immutable
+	expire context.CancelFunc
 	ending sync.Once
 	ended  atomic.Bool // the cut has ended; set before blocked writers are released
 
@@ -81,6 +83,7 @@ func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, er
 		tracker: t, number: t.cuts.Load() + 1, base: t.base, full: t.full,
 		patience: patience, pool: t.pool, hidden: hidden,
 	}
+	c.lasts, c.expire = context.WithCancel(context.Background())
 	t.pool = nil
 	// A page whose exclusion has changed since the base differs from it even if nobody has written
 	// to it.
@@ -152,16 +155,21 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 	return nil
 }
 
-// save saves the pre-image of a unit. It returns ErrOverBudget if there is no memory for it.
+// save saves the pre-image of a unit. It returns ErrOverBudget if there is no memory for it, or if the unit has not
+// arrived yet. Its content is then left to the sweep.
 //
 // Preconditions: the chunk is locked, has met c, and nothing writes the unit.
 func (c *Snapshot) save(ref chunkRef, ch *chunk, unit int) error {
+	unitBytes := ref.region.unit
+	off := int64(ref.index)*chunkBytes + int64(unit)*unitBytes
+	if !ref.region.has(extent.Extent{Off: off, Len: unitBytes}) {
+		return ErrOverBudget
+	}
 	i, b, ok := c.pool.take(unit, ch.images)
 	if !ok {
 		return ErrOverBudget
 	}
-	unitBytes := ref.region.unit
-	if err := ref.region.readFor(c, b[:unitBytes], int64(ref.index)*chunkBytes+int64(unit)*unitBytes); err != nil {
+	if err := ref.region.readFor(c, b[:unitBytes], off); err != nil {
 		c.pool.put(i)
 		return err
 	}
@@ -268,6 +276,7 @@ func (c *Snapshot) end(err error) {
 		c.err = err
 		c.mu.Unlock()
 		c.ended.Store(true)
+		c.expire()
 		for _, r := range t.regions {
 			for i := range r.chunks {
 				if err := t.letGo(c, chunkRef{r, i}); err != nil {

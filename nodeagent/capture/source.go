@@ -117,7 +117,10 @@ func (s *Source) sweep(p []byte, off int64) error {
 	ch.mu.Unlock()
 	// The chunk is not locked here, so writes of the guest do not wait for the read. A unit that
 	// changes meanwhile has a pre-image by then, which replaces what was read.
-	err := s.region.readFor(s.cut, p, off)
+	err := s.region.await(s.cut.lasts, s.region.chunkExtent(ref.index))
+	if err == nil {
+		err = s.region.readFor(s.cut, p, off)
+	}
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	if s.cut.ended.Load() {

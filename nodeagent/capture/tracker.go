@@ -34,11 +34,12 @@ const (
 
 // Block is one block of guest memory.
 type Block struct {
-	Name   string
-	File   *os.File // memory file, open for reading; the Tracker owns it
-	Offset int64    // offset of the block in File, in bytes
-	Size   int64    // size in bytes; whole pages
-	Addr   uint64   // address of the block in the process; 0 if the Tracker has to find the mapping of File
+	Name    string
+	File    *os.File // memory file, open for reading; the Tracker owns it
+	Offset  int64    // offset of the block in File, in bytes
+	Size    int64    // size in bytes; whole pages
+	Addr    uint64   // address of the block in the process; 0 if the Tracker has to find the mapping of File
+	Private bool     // the block is a private mapping of a file, and File is the memory of the process
 }
 
 // Tracker knows which memory of a guest was written since the last checkpoint, and takes cuts of
@@ -61,11 +62,14 @@ type Block struct {
 // Concurrency: only one goroutine at a time may call Arm, Rearm, Snapshot, Disarm and Close. Faults are
 // handled concurrently.
 type Tracker struct {
-	fd      *uffd.FD   // immutable
-	budget  *Budget    // immutable
-	regions []*region  // immutable
-	stripes []*stripe  // the slice is immutable
-	served  chan error // gets the error of closing fd, and is closed, when no more faults are handled
+	fd      *uffd.FD    // immutable
+	faults  faultSource // fd, or relay; immutable
+	relay   Relay       // nil unless the memory was still arriving when tracking began; immutable
+	pid     int         // immutable
+	budget  *Budget     // immutable
+	regions []*region   // immutable
+	stripes []*stripe   // the slice is immutable
+	served  chan error  // gets the error of closing fd, and is closed, when no more faults are handled
 	closing sync.Once
 
 	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
@@ -127,11 +131,14 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 			return nil, errors.Join(fmt.Errorf("memory %s: %w", r.name, err), fd.Close())
 		}
 	}
-	return b.track(fd, regions), nil
+	t := b.newTracker(fd, regions)
+	t.pid = p.PID
+	t.start()
+	return t, nil
 }
 
-func (b *Budget) track(fd *uffd.FD, regions []*region) *Tracker {
-	t := &Tracker{fd: fd, budget: b, regions: regions, served: make(chan error, 1)}
+func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
+	t := &Tracker{fd: fd, faults: fd, budget: b, regions: regions, served: make(chan error, 1)}
 	t.stripes = stripesOf(regions, stripeChunks)
 	chunks := 0
 	for _, r := range regions {
@@ -139,14 +146,18 @@ func (b *Budget) track(fd *uffd.FD, regions []*region) *Tracker {
 	}
 	// Allocated here, so that neither faults nor cuts have to allocate.
 	t.open, t.spare = make([]chunkRef, 0, chunks), make([]chunkRef, 0, chunks)
+	return t
+}
+
+// start begins to handle faults.
+func (t *Tracker) start() {
 	go func() {
 		defer close(t.served)
-		if err := fd.Serve(t.serve); err != nil {
+		if err := t.faults.Serve(t.serve); err != nil {
 			t.fail(fmt.Errorf("serve write faults: %w", err))
 		}
-		t.served <- fd.Close() // removes the protection
+		t.served <- t.faults.Close() // removes the protection
 	}()
-	return t
 }
 
 // locate finds the address of a block in a process.
@@ -200,6 +211,12 @@ func (t *Tracker) Check() error {
 	if err := t.Err(); err != nil {
 		return err
 	}
+	if t.relay != nil {
+		if err := t.relay.Check(); err != nil {
+			t.fail(err)
+			return err
+		}
+	}
 	for _, r := range t.regions {
 		if err := t.checkRegistered(r); err != nil {
 			err = fmt.Errorf("memory %s: %w", r.name, err)
@@ -225,7 +242,7 @@ func (t *Tracker) fail(err error) {
 	if c := t.cut.Load(); c != nil {
 		c.end(err)
 	}
-	t.fd.Stop()
+	t.faults.Stop()
 }
 
 // Arm protects all open memory while the guest runs, so that a cut soon afterwards has little to
@@ -406,8 +423,10 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 	ch := ref.chunk()
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	if ch.open.has(unit) { // a fault nearby has opened it already
-		return t.unprotect(ref, unit, 1)
+	for first, n := range ch.open.runs() {
+		if unit >= first && unit < first+n { // a fault nearby has opened it already, or its page has arrived since
+			return t.unprotect(ref, first, n)
+		}
 	}
 	var first, n int
 	c := t.cut.Load()

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/pager"
 	"fermata/protocol/wait"
 	"fermata/vmm/qmp"
 )
@@ -58,6 +59,8 @@ type Report struct {
 	// Dormant is set if the problem is damage in a base image, and no request waits. A checkpoint can
 	// then still save the guest's work.
 	Dormant bool `json:"dormant"`
+
+	Memory pager.Progress `json:"memory,omitzero"` // of a job for memory, whose Disk is empty
 }
 
 // answer is the answer to a call.
@@ -118,8 +121,8 @@ func (c Client) call(ctx context.Context, s Settings) (map[string]Report, error)
 		}
 		return json.NewDecoder(conn).Decode(&a)
 	})
-	if err == nil && a.Version != version {
-		err = fmt.Errorf("it has version %d, want %d", a.Version, version)
+	if err == nil && a.Version != callVersion {
+		err = fmt.Errorf("it has version %d, want %d", a.Version, callVersion)
 	}
 	return a.Jobs, err
 }

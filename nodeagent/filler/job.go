@@ -1,7 +1,7 @@
-// Package filler is the process that serves lazy disks to QEMU and fills them from the repository.
+// Package filler is the process that serves lazy disks and lazy memory to QEMU, and fills them from the repository.
 // It outlives the agent, and exits when it has no job. The package also contains the agent's client.
 //
-// All state is in files: a Job in the directory of its guest, and the record of each lazyfile.File.
+// All state is in files: a Job in the directory of its guest, and the record of each lazyfile.File or pager.Block.
 // So the process may be killed at any time. QEMU holds its requests until the next one listens.
 package filler
 
@@ -18,6 +18,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/nodeagent/pager"
 	"fermata/vmm/process"
 	"fermata/vmm/qemu"
 )
@@ -26,8 +27,9 @@ const (
 	jobPrefix = "lazy-" // begins the name of a job's directory
 	jobName   = "job.json"
 
-	// version is that of jobs and messages.
-	version = 1
+	// version is that of jobs, and callVersion that of messages. An agent replaces a process that has another one.
+	version     = 1
+	callVersion = 2
 )
 
 // Job is the order to serve one file to one guest. Several jobs may name the same read-only file.
@@ -44,6 +46,12 @@ type Job struct {
 	// The file holds these Parts of the image one after the other, from the offset Start.
 	Start int64           `json:"start"`
 	Parts []extent.Extent `json:"parts"`
+	Guide string          `json:"guide,omitempty"` // of Image; see repository.Reader.Follow
+
+	// Memory makes this the order to fill the guest's memory instead. Of the fields above, only Packs and Bases apply.
+	Memory *pager.Job `json:"memory,omitempty"`
+	// Limited applies Settings.BytesPerSecond to Memory, because no command waits for it.
+	Limited bool `json:"limited,omitempty"`
 }
 
 // Submit stores the job in the directory of its guest. It returns the job's own directory, which is
@@ -54,7 +62,11 @@ func (j Job) Submit(guestDir string) (dir string, err error) {
 	if err != nil {
 		return "", err
 	}
-	dir = filepath.Join(guestDir, jobPrefix+rand.Text()) // never the name of an earlier incarnation's job
+	prefix := jobPrefix
+	if j.Memory != nil {
+		prefix = memoryPrefix
+	}
+	dir = filepath.Join(guestDir, prefix+rand.Text()) // never the name of an earlier incarnation's job
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}
@@ -77,14 +89,16 @@ func readJob(dir string) (j Job, err error) {
 	return j, err
 }
 
-// submitted returns the directories of all jobs of a guest, even if it has ended.
-func submitted(guestDir string) (dirs []string, err error) {
+// submitted returns the directories of all jobs for the disks of a guest, even if it has ended.
+func submitted(guestDir string) ([]string, error) { return submittedAs(guestDir, jobPrefix) }
+
+func submittedAs(guestDir, prefix string) (dirs []string, err error) {
 	entries, err := os.ReadDir(guestDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), jobPrefix) {
+		if !strings.HasPrefix(e.Name(), prefix) {
 			continue
 		}
 		dir := filepath.Join(guestDir, e.Name())
@@ -95,7 +109,7 @@ func submitted(guestDir string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-// JobsOf returns the directories of a guest's jobs. A guest whose QEMU has ended has only those that Outlast
+// JobsOf returns the directories of the jobs for a guest's disks. A guest whose QEMU has ended has only those that Outlast
 // has kept.
 func JobsOf(guestDir string) (dirs []string, err error) {
 	if dirs, err = submitted(guestDir); err != nil {
@@ -132,6 +146,13 @@ func allJobs(dir string) (dirs []string, err error) {
 			return nil, err
 		}
 		dirs = append(dirs, some...)
+		memory, err := MemoryDirOf(filepath.Join(dir, g.Name()))
+		if err != nil {
+			return nil, err
+		}
+		if memory != "" {
+			dirs = append(dirs, memory)
+		}
 	}
 	return dirs, nil
 }

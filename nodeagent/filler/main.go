@@ -39,6 +39,10 @@ type server struct {
 	library   *library
 	pacer     *pacer
 	exports   map[string]*export // by the directory of the job
+
+	memoryPacer *pacer
+	arrivals    map[string]*arrival // by the directory of the job
+	silent      int                 // number of scans since the last call
 }
 
 // Main is the main function of the process. It serves the jobs of the guests below guestsDir, and
@@ -63,6 +67,7 @@ func Main(ctx context.Context, guestsDir string) error {
 	s := &server{
 		guestsDir: guestsDir, log: hclog.New(&hclog.LoggerOptions{Name: Verb, Output: os.Stderr}),
 		library: &library{}, pacer: newPacer(), exports: map[string]*export{},
+		memoryPacer: newMemoryPacer(), arrivals: map[string]*arrival{},
 	}
 	for {
 		switch reports, err := s.serveOnce(ctx, l); {
@@ -90,6 +95,7 @@ func (s *server) serveOnce(ctx context.Context, l *net.UnixListener) (map[string
 	}
 	conn, err := l.Accept()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
+		s.noteSilence()
 		return s.scan(ctx)
 	}
 	if err != nil {
@@ -103,9 +109,11 @@ func (s *server) serveOnce(ctx context.Context, l *net.UnixListener) (map[string
 	}
 	s.library.configure(settings)
 	s.pacer.configure(settings)
+	s.memoryPacer.configure(settings)
+	s.silent = 0
 	reports, err := s.scan(ctx)
 	if err == nil {
-		_ = json.NewEncoder(conn).Encode(answer{Version: version, Jobs: reports}) // as above
+		_ = json.NewEncoder(conn).Encode(answer{Version: callVersion, Jobs: reports}) // as above
 	}
 	return reports, err
 }
@@ -123,7 +131,8 @@ func (s *server) scan(ctx context.Context) (map[string]Report, error) {
 		}
 	}
 	reports := map[string]Report{}
-	for _, dir := range dirs {
+	s.scanMemory(ctx, slices.DeleteFunc(slices.Clone(dirs), func(dir string) bool { return !isMemoryJob(dir) }), reports)
+	for _, dir := range slices.DeleteFunc(dirs, isMemoryJob) {
 		if s.exports[dir] == nil {
 			job, err := readJob(dir)
 			if err == nil {

@@ -38,6 +38,8 @@ const (
 //
 // Concurrency: safe for use by several goroutines.
 type pacer struct {
+	manner // immutable
+
 	turn         *semaphore.Weighted // weight 1
 	begun, ended time.Time           // of the last piece; guarded by turn
 
@@ -46,9 +48,24 @@ type pacer struct {
 	demand, yielded, hurried time.Time // of the last demand, Yield and Hurry; guarded by mu
 }
 
-func newPacer() *pacer {
+// manner says for how long and how far the background gives way; see the constants.
+type manner struct {
+	demandLasts, yieldLasts, longestRest time.Duration
+	restFactor                           time.Duration
+}
+
+func newPacer() *pacer { return pacerWith(manner{paceLasts, yieldLasts, longestRest, restFactor}) }
+
+// newMemoryPacer returns a pacer that gives way only briefly. A guest will touch most of its memory, each fault stops a
+// whole vCPU, and a command may be waiting for the end.
+func newMemoryPacer() *pacer {
+	const briefly = 100 * time.Millisecond
+	return pacerWith(manner{demandLasts: briefly, yieldLasts: briefly, longestRest: briefly, restFactor: 3})
+}
+
+func pacerWith(m manner) *pacer {
 	now := time.Now()
-	return &pacer{turn: semaphore.NewWeighted(1), begun: now, ended: now}
+	return &pacer{manner: m, turn: semaphore.NewWeighted(1), begun: now, ended: now}
 }
 
 func (p *pacer) configure(s Settings) {
@@ -98,8 +115,8 @@ func (p *pacer) rest(now time.Time, bytes int64) (rest time.Duration) {
 	if p.bytesPerSecond > 0 {
 		rest = time.Duration(bytes)*time.Second/time.Duration(p.bytesPerSecond) - now.Sub(p.begun)
 	}
-	if now.Sub(p.demand) < paceLasts || now.Sub(p.yielded) < yieldLasts {
-		rest = max(rest, min(restFactor*p.ended.Sub(p.begun), longestRest)-now.Sub(p.ended))
+	if now.Sub(p.demand) < p.demandLasts || now.Sub(p.yielded) < p.yieldLasts {
+		rest = max(rest, min(p.restFactor*p.ended.Sub(p.begun), p.longestRest)-now.Sub(p.ended))
 	}
 	return max(rest, 0)
 }

@@ -25,6 +25,7 @@ type file struct {
 	*lazyfile.File
 	*pacer
 	image repository.Ref
+	guide string
 	parts []part
 	stop  context.CancelFunc // ends Run; nil before the first join
 
@@ -40,7 +41,7 @@ type part struct {
 }
 
 func openFile(job Job, p *pacer) (_ *file, err error) {
-	f := &file{pacer: p, image: job.Image}
+	f := &file{pacer: p, image: job.Image, guide: job.Guide}
 	at := job.Start
 	for _, e := range job.Parts {
 		f.parts = append(f.parts, part{e, at})
@@ -105,7 +106,7 @@ func (f *file) Fetch(ctx context.Context, p []byte, off int64, urgent bool) erro
 	if packs == nil {
 		return context.Canceled
 	}
-	image, err := packs.open(ctx, f.image)
+	image, err := packs.open(ctx, f.image, f.guide)
 	if err == nil {
 		err = f.read(ctx, image, p, off)
 	}
@@ -206,7 +207,7 @@ func (l *library) reader(ctx context.Context, packs []string) (*repository.Reade
 	if err != nil {
 		return nil, err
 	}
-	return repo.NewReader(ctx, packs)
+	return repo.NewGuidedReader(packs)
 }
 
 // A reader remembers which packs it could not read. After an error it is therefore replaced, but not
@@ -235,12 +236,13 @@ func newPackSet(l *library, names []string) *packSet {
 	return &packSet{library: l, names: names, opening: semaphore.NewWeighted(1)}
 }
 
-func (s *packSet) open(ctx context.Context, ref repository.Ref) (image *repository.Opened, err error) {
+func (s *packSet) open(ctx context.Context, ref repository.Ref, guide string) (image *repository.Opened, err error) {
 	if err := s.opening.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer s.opening.Release(1)
-	if begun := time.Now(); begun.After(s.next) && (s.suspect.Swap(false) || s.reader == nil) {
+	begun := time.Now()
+	if begun.After(s.next) && (s.suspect.Swap(false) || s.reader == nil || s.crowded()) {
 		var reader *repository.Reader
 		if reader, s.failure = s.library.reader(context.WithoutCancel(ctx), s.names); s.failure == nil {
 			s.reader, s.images = reader, map[repository.Ref]*repository.Opened{}
@@ -252,7 +254,15 @@ func (s *packSet) open(ctx context.Context, ref repository.Ref) (image *reposito
 		return nil, s.failure
 	}
 	if s.images[ref] == nil {
+		s.reader.Follow(ref, guide)
 		s.images[ref], err = s.reader.Open(ctx, ref)
 	}
 	return s.images[ref], err
 }
+
+// maxObjects limits the index of a reader to 80 MiB, which describe 8 GiB of pages.
+const maxObjects = 1 << 21
+
+// crowded reports whether the reader should be replaced by one that knows nothing yet. One that had to read all
+// trailers stays, because the next would do the same.
+func (s *packSet) crowded() bool { return !s.reader.KnowsAll() && s.reader.Objects() > maxObjects }

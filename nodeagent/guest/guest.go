@@ -9,6 +9,8 @@
 package guest
 
 import (
+	"sync/atomic"
+
 	"fermata/nodeagent/hooks"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/journal"
@@ -30,6 +32,7 @@ type Guest struct {
 	NICs     []*api.NICSpec // NICs on the fabric
 	Injected uint64         // number of recorded frames injected when the guest was restored
 	Lacked   journal.Lacked // memory blocks missing when the guest was restored
+	Load     *api.GuestLoad // how the present agent has restored the guest, or nil
 	Epoch    uint64         // epoch in which the guest's incarnation began
 	Origin   Origin
 	Pinning  qemu.Pinning
@@ -39,6 +42,10 @@ type Guest struct {
 	Bases          hostfile.Bases  // images below the guest's disks
 	ExcludedMemory *ExcludedMemory // nil until Machine is set
 	Hooks          *hooks.Hooks    // every complete guest has them
+
+	// Others may set these at any time:
+	Arrived atomic.Pointer[api.MemoryArrival] // nil unless memory was restored lazily, and has arrived
+	Image   atomic.Pointer[api.GuestImage]    // the last one that was made of the machine, or restored into it
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

@@ -36,6 +36,9 @@ type Machine interface {
 	// ReadySave prepares for SaveDevices while the guest runs. It returns an error if the machine
 	// cannot be saved.
 	ReadySave(ctx context.Context) error
+	// CanReloadDevices and ReloadDevices load a device state into a machine that has run.
+	CanReloadDevices(ctx context.Context, state []byte) error
+	ReloadDevices(ctx context.Context, state []byte) error
 	// DiskSizes returns the size of each disk in bytes, by its name.
 	DiskSizes(ctx context.Context) (map[string]int64, error)
 	// FlushAside is like FlushDisks, but may be called at any time, and needs no EndFlushes.

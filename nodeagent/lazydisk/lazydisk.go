@@ -1,6 +1,6 @@
 // Package lazydisk looks after the disks that guests use before the node has copied them. It keeps the
 // filler process running, reports how far the disks have come, and makes QEMU use each file directly
-// once it is complete.
+// once it is complete. It does the same for memory; see memory.go.
 package lazydisk
 
 import (
@@ -48,6 +48,8 @@ type Disks struct {
 	cfg     Config              // immutable
 	calling *semaphore.Weighted // weight 1; held during a call to the filler
 	last    atomic.Pointer[outcome]
+	// finishing has weight 1. It is held to end a job for memory, or to connect to one, and is taken before calling.
+	finishing *semaphore.Weighted
 
 	yielding, hurrying atomic.Int32 // number of callers that want this pace
 }
@@ -61,10 +63,12 @@ type outcome struct {
 // idle reports whether the node certainly had no lazy disks.
 func (o *outcome) idle() bool { return o.err == nil && len(o.reports) == 0 }
 
+var errNotAsked = errors.New("the disk filler has not answered yet")
+
 // New returns the lazy disks of a node.
 func New(cfg Config) *Disks {
-	d := &Disks{cfg: cfg, calling: semaphore.NewWeighted(1)}
-	d.last.Store(&outcome{err: errors.New("the disk filler has not answered yet")})
+	d := &Disks{cfg: cfg, calling: semaphore.NewWeighted(1), finishing: semaphore.NewWeighted(1)}
+	d.last.Store(&outcome{err: errNotAsked})
 	return d
 }
 
@@ -123,7 +127,10 @@ func (d *Disks) sync(ctx context.Context) *outcome {
 	}
 	for dir, r := range reports {
 		if r.Problem != "" && before.reports[dir].Problem == "" {
-			log.Error("data of a lazy disk does not arrive", "job", dir, "disk", r.Disk, "reason", r.Problem)
+			log.Error("data of a lazy disk or of memory does not arrive", "job", dir, "disk", r.Disk, "reason", r.Problem)
+		}
+		if was := before.reports[dir].Memory; r.Memory.Waiting != was.Waiting || r.Memory.Damaged != was.Damaged {
+			defer d.cfg.Host.Tell()
 		}
 	}
 	now := &outcome{reports, err}
@@ -151,9 +158,9 @@ func (d *Disks) settings(ctx context.Context) filler.Settings {
 func (d *Disks) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	// They run side by side, because a switch waits for a filler that has died.
-	for _, work := range []func(context.Context){d.update, d.switchAll, d.completeFinished} {
+	for _, work := range []func(context.Context){d.update, d.switchAll, d.completeFinished, d.finishAll} {
 		wg.Go(func() {
-			for work(ctx); wait.For(ctx, syncEvery) == nil; {
+			for work(ctx); wait.For(ctx, d.pause()) == nil; {
 				work(ctx)
 			}
 		})
@@ -275,9 +282,12 @@ func (o *outcome) statusOf(g *guest.Guest) (s Status) {
 }
 
 // Ready returns an error if a guest must not be paused now. QEMU would wait for the guest's requests
-// to its lazy disks, and nothing could resume the guest meanwhile.
+// to its lazy disks or memory, and nothing could resume the guest meanwhile.
 func (d *Disks) Ready(ctx context.Context, g *guest.Guest) error {
 	_, err := d.look(ctx, g)
+	if err == nil {
+		_, err = d.lookAtMemory(ctx, g)
+	}
 	return err
 }
 

@@ -36,7 +36,12 @@ type builder struct {
 	secret  []byte // from which the keys in a new seed follow
 	updates *reporter
 
-	tracked *member.Restored // nil unless the writes to restored memory are tracked
+	tracked  *member.Restored // nil unless the writes to restored memory are tracked
+	launched *qemu.Machine    // the guest's, once launchIn has started it
+	copied   bool             // see api.CreateGuestsRequest.NewGeneration
+	limited  bool             // see filler.Job
+	kept     *keptGuest       // nil unless the guest is put back in place
+	notKept  error            // why the node's guest of that name is not
 }
 
 // make creates the guest, paused and with closed ingress, and adds it to the complete guests.
@@ -54,11 +59,13 @@ func (b *builder) make(ctx context.Context) (err error) {
 		return err
 	}
 	rec := journal.Guest{Cluster: b.cluster.Name, Name: g.Spec.Name, Spec: spec, Epoch: g.Epoch}
-	if err := k.Host.Journal.PutGuest(rec); err != nil {
-		return err
-	}
-	if err := ownerOf(g.Spec).start(ctx, b); err != nil {
-		return err
+	if b.kept == nil { // otherwise the record of the old guest serves
+		if err := k.Host.Journal.PutGuest(rec); err != nil {
+			return err
+		}
+		if err := ownerOf(g.Spec).start(ctx, b); err != nil {
+			return err
+		}
 	}
 	if rec.Machine, err = json.Marshal(g.Machine.State()); err != nil {
 		return fmt.Errorf("encode machine: %w", err)
@@ -66,14 +73,18 @@ func (b *builder) make(ctx context.Context) (err error) {
 	if rec.ExcludedMemory, rec.Zeroed, err = b.hide(ctx); err != nil {
 		return err
 	}
-	if err := k.Host.Journal.PutGuest(rec); err != nil {
+	if b.kept != nil {
+		if err := b.putBack(ctx); err != nil {
+			return fallback{err}
+		}
+	} else if err := k.Host.Journal.PutGuest(rec); err != nil {
 		return err
-	}
-	if b.image != nil {
+	} else if b.image != nil {
 		if err := b.restore(ctx); err != nil {
 			return err
 		}
 	}
+	g.Image.Store(b.image)
 	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()
 	rec.Quiesced = b.image != nil && g.Spec.Hooks != nil // as it was at the cut
 	if err := k.Host.Journal.PutGuest(rec); err != nil {
@@ -120,6 +131,15 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err := freshDirectories(g.Dir, memDir); err != nil {
 		return err
 	}
+	if b.lazyMemory() {
+		return b.launchLazily(ctx, memDir)
+	}
+	return b.launchIn(ctx, memDir)
+}
+
+// launchIn is launch once the guest has its directories.
+func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
+	k, g := b.keeper, b.guest
 	if err := b.placeFiles(ctx); err != nil {
 		return err
 	}
@@ -139,7 +159,9 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	cfg := k.machineConfig(g, disks, cards, memDir)
 	if b.image != nil {
 		cfg = cfg.Like(b.saved)
-		cfg.Incoming = true
+		if cfg.Incoming = true; b.copied {
+			cfg = cfg.NewGeneration()
+		}
 	} else if cfg.UEFI, err = b.chooseFirmware(ctx, disks); err != nil {
 		return err
 	}
@@ -150,7 +172,7 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("launch: %w", guest.MachineFault(err))
 	}
-	g.Machine = launched
+	g.Machine, b.launched = launched, launched
 	if err := k.joinJob(g); err != nil {
 		return err
 	}

@@ -8,12 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
@@ -32,7 +28,7 @@ import (
 // It finds every problem that can be found without starting a guest: guests that do not fit into the
 // node's memory or file systems, machines that this QEMU does not support or that differ from the
 // checkpoint's, missing files and bridges, and missing pages. With read_data it also reads all
-// pages, which reveals damaged ones.
+// pages, which reveals damaged ones. It reads less where the restore will; see depths.
 func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report func(*api.CheckGuestsUpdate) error) error {
 	create := req.GetCreate()
 	if err := errors.Join(guest.CheckName("cluster", create.GetCluster()), checkCreate(create)); err != nil {
@@ -56,7 +52,8 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	_, err = k.loading(create)
 	_, pinErr := k.choosePins(create.Guests, create.Cluster)
 	errs := []error{err, pinErr, k.checkRoom(create), k.checkNetworks(create)}
-	reader, err := k.openImages(ctx, create)
+	source, err := k.openImages(ctx, create)
+	reader := source.Reader
 	errs = append(errs, err)
 	for i, spec := range create.Guests {
 		check := &guestCheck{keeper: k, cluster: create.Cluster, spec: spec, reader: reader, space: space}
@@ -71,7 +68,11 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 		return err
 	}
 	if reader != nil {
-		if err := checkImages(ctx, reader, images, req.ReadData, space, report); err != nil {
+		depths, err := k.depths(ctx, req, source)
+		if err == nil {
+			err = k.checkImages(ctx, reader, images, depths, space, report)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -292,62 +293,4 @@ func previewFault(err error) error {
 		return guest.MachineFault(err)
 	}
 	return fault.Wrap(fault.Invalid, err, "")
-}
-
-// checkImages checks that the packs contain everything that the images need, and adds their
-// data to space.
-func checkImages(ctx context.Context, reader *repository.Reader, images []*api.GuestImage, read bool, space *space, report func(*api.CheckGuestsUpdate) error) error {
-	var total uint64
-	for _, image := range images {
-		for _, o := range image.GetObjects() {
-			total += o.SizeBytes
-		}
-	}
-	updates := newReporter(func(u *api.CreateGuestsUpdate) error {
-		return report(&api.CheckGuestsUpdate{DoneBytes: u.DoneBytes, TotalBytes: u.TotalBytes})
-	})
-	done := storage.NewMeter(total, func(done, total uint64) {
-		updates.send(&api.CreateGuestsUpdate{DoneBytes: done, TotalBytes: total})
-	})
-	g, gctx := errgroup.WithContext(ctx)
-	for _, image := range images {
-		g.Go(func() error {
-			for _, o := range image.GetObjects() {
-				nonZero, err := checkObject(gctx, reader, o, read, done.Object())
-				if err != nil {
-					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
-				}
-				space.addObject(image.Guest, o.Kind, nonZero)
-			}
-			return nil
-		})
-	}
-	return errors.Join(g.Wait(), updates.err())
-}
-
-// checkObject returns how many bytes a restore of the object writes. It omits pages of zeros.
-func checkObject(ctx context.Context, reader *repository.Reader, o *api.ImageObject, read bool, done func(int64)) (nonZero int64, err error) {
-	ref, err := storage.RefOf(o)
-	if err != nil {
-		return 0, err
-	}
-	if read {
-		var written counter
-		err := reader.ReadImage(ctx, ref, &written, repository.ReadOptions{Progress: done})
-		return written.Load(), err
-	}
-	if err := reader.NonZero(ctx, ref, func(page extent.Extent) { nonZero += page.Len }); err != nil {
-		return 0, err
-	}
-	done(ref.Size)
-	return nonZero, reader.CheckBases(ctx, ref)
-}
-
-// counter counts and discards the bytes that are written to it.
-type counter struct{ atomic.Int64 }
-
-// WriteAt implements io.WriterAt.
-func (c *counter) WriteAt(p []byte, _ int64) (int, error) {
-	c.Add(int64(len(p)))
-	return len(p), nil
 }

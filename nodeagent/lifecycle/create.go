@@ -12,10 +12,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/manifest"
-	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/member"
+	"fermata/nodeagent/rewind"
+	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm/undo"
@@ -29,6 +30,7 @@ const undoBudget = 30 * time.Second
 // progress, never concurrently.
 //
 // It is idempotent: it does not touch guests that the same incarnation of the cluster already has.
+// With in_place, it first ends those of an earlier incarnation, and keeps their QEMUs where it can.
 // On error it removes everything that it has created. Status lists guests that could not be
 // removed; Destroy removes them.
 func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) error {
@@ -62,6 +64,23 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	k.Images.ForgetDevices()
 	defer k.Host.Tell()
 
+	source, err := k.openImages(ctx, req)
+	if err != nil {
+		return err
+	}
+	kept, notKept := make([]*keptGuest, len(req.Guests)), make([]error, len(req.Guests))
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoBudget)
+		defer cancel()
+		for _, g := range slices.DeleteFunc(kept, func(g *keptGuest) bool { return g == nil }) {
+			err = errors.Join(err, k.discard(ctx, c, g))
+		}
+	}()
+	if req.InPlace && c.Record().Epoch < req.Epoch {
+		if kept, notKept, err = k.retire(ctx, c, req, source); err != nil {
+			return err
+		}
+	}
 	updates := newReporter(report)
 	missing, err := missingGuests(c, req, updates)
 	if err != nil || len(missing) == 0 {
@@ -87,26 +106,28 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		}
 	}()
 	steps.Add(func(context.Context) error { return k.Wire.LeaveCluster(c) })
-	for _, b := range builders {
-		b.updates = updates
+	for n, b := range builders {
+		b.updates, b.notKept = updates, notKept[missing[n]]
+		if g := kept[missing[n]]; g != nil {
+			b.takeOver(g)
+			kept[missing[n]] = nil
+		}
 		steps.Add(func(ctx context.Context) error { return k.destroyGuest(ctx, c, b.guest) })
 	}
-	reader, err := k.openImages(ctx, req)
-	if err != nil {
-		return err
+	lazyDisks := loading == api.DiskLoading_DISK_LOADING_LAZY && req.Memory != api.MemoryLoading_MEMORY_LOADING_LAZY
+	if source.Reader != nil && (len(req.Images) == 0 || lazyDisks) {
+		// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang. Otherwise the
+		// rounds do this in the background.
+		_ = source.Repository.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch}, req.Packs...)
 	}
 	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	for _, b := range builders {
-		b.reader, b.packs, b.loading, b.secret = reader, req.Packs, loading, req.LoginSecret
+		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret
 		g.Go(func() error {
-			build := b.make
-			if b.image.GetPoweredOff() {
-				build = b.makeFinished
-			}
-			if err := build(gctx); err != nil {
+			if err := b.build(gctx, req); err != nil {
 				return fmt.Errorf("create guest %s: %w", b.guest.Spec.Name, err)
 			}
 			return nil
@@ -119,7 +140,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return fmt.Errorf("apply the lease: %w", err)
 	}
 	if c.Rounds() == nil {
-		if err := k.Rounds.StartRestored(c, trackedBy(builders)); err != nil {
+		if err := k.Rounds.StartRestored(c, trackedBy(builders), req.Packs); err != nil {
 			return err
 		}
 		builders = nil // the rounds own their tracking now
@@ -175,7 +196,7 @@ func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
 		return &api.CreateGuestsUpdate{Guest: g.Spec.Name, Created: true}
 	}
 	return &api.CreateGuestsUpdate{
-		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected, Unbootable: g.Unbootable,
+		Guest: g.Spec.Name, Created: true, FramesInjected: g.Injected, Unbootable: g.Unbootable, Load: g.Load,
 		FirmwareReplaced: g.Lacked.Replaced, MemoryMissing: g.Lacked.Missing,
 		Storage: guest.StorageUses(g.Machine.State().Fingerprint),
 	}
@@ -216,23 +237,26 @@ func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing
 	return builders, nil
 }
 
-// openImages returns a reader for the packs of req, or nil if req needs nothing from them.
-func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (*repository.Reader, error) {
+// openImages prepares to read the packs of req, and opens none yet. The result is empty if req needs nothing from them.
+func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (s rewind.Source, err error) {
 	if len(req.Images) == 0 && len(storedBases(req)) == 0 {
-		return nil, nil
+		return s, nil
 	}
-	repo, err := k.Storage.Within(ctx) // ends with ctx, so that a hang does not block the cluster's turn
-	if err != nil {
-		return nil, err
+	s.Packs, s.Cache = req.Packs, &k.rewinding
+	if s.Repository, err = k.Storage.Within(ctx); err != nil { // ends with ctx, so that a hang does not block the cluster's turn
+		return rewind.Source{}, err
 	}
-	// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang. The guests
-	// themselves do not need the index.
-	_ = repo.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch}, req.Packs...)
-	reader, err := repo.NewReader(ctx, req.Packs)
-	if err != nil {
-		return nil, fmt.Errorf("open packs: %w", err)
+	if s.Reader, err = s.Repository.NewGuidedReader(req.Packs); err != nil {
+		return rewind.Source{}, fmt.Errorf("open packs: %w", err)
 	}
-	return reader, nil
+	for _, image := range req.Images {
+		for _, o := range image.Objects {
+			if ref, err := storage.RefOf(o); err == nil {
+				s.Reader.Follow(ref, o.Guide)
+			}
+		}
+	}
+	return s, nil
 }
 
 // beginIncarnation journals the incarnation of the cluster that req starts or extends, and connects

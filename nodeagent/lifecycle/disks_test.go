@@ -207,7 +207,8 @@ func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
 	r := newDiskRig(t, now)
 	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
 		b, check := r.store(images)
-		if err := errors.Join(check.disks(t.Context()), checkImages(t.Context(), check.reader, []*api.GuestImage{check.image}, read, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
+		depths := []depth{map[bool]depth{false: trees, true: allPages}[read]}
+		if err := errors.Join(check.disks(t.Context()), check.keeper.checkImages(t.Context(), check.reader, []*api.GuestImage{check.image}, depths, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
 			t.Fatal(err)
 		}
 		return b, check.space.state.needed.Load()

@@ -13,6 +13,7 @@ import (
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/member"
+	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
 	"fermata/vmm/qemu/probe"
@@ -46,7 +47,10 @@ type Keeper struct {
 
 	unidentified chan *guest.Guest // guests whose base images Identify still has to read
 
-	room sync.Mutex // serialises reservations of memory; taken before the locks of Host
+	rewinding rewind.Cache
+
+	sharing sync.Mutex // held while the files of shared memory are created or linked
+	room    sync.Mutex // serialises reservations of memory; taken before the locks of Host
 }
 
 // New returns the Keeper of a node.

@@ -126,7 +126,8 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 	var wg sync.WaitGroup
 	for i, g := range guests {
 		wg.Go(func() {
-			if errs[i] = k.Host.Continue(ctx, g); errs[i] != nil {
+			resume := func(ctx context.Context) error { return k.Host.Continue(ctx, g) }
+			if errs[i] = k.Lazy.UnlessDamaged(ctx, g, resume); errs[i] != nil {
 				return
 			}
 			errs[i] = k.Wire.Ungate(g)

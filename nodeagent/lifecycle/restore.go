@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/vfs"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/member"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -42,6 +43,9 @@ func (b *builder) restore(ctx context.Context) error {
 		if obj == nil || obj.SizeBytes != mem.Size {
 			return fault.New(fault.Mismatch, "image of guest %s has no memory block %s of %d bytes", g.Spec.Name, mem.Name, mem.Size)
 		}
+		if b.lazyMemory() {
+			continue
+		}
 		if err := b.restoreMemory(ctx, obj, mem); err != nil {
 			return fmt.Errorf("restore memory %s: %w", mem.Name, err)
 		}
@@ -57,11 +61,18 @@ func (b *builder) restore(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read device state: %w", err)
 	}
-	loaded, err := g.Machine.LoadDevices(ctx, state)
+	var loaded vmm.Loaded
+	err = b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
+		loaded, err = g.Machine.LoadDevices(ctx, state)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("load device state: %w", guest.MachineFault(err))
 	}
 	b.noteLacked(loaded)
+	if err := b.trackDisks(ctx); err != nil {
+		b.keeper.Host.Log.Info("the next checkpoint reads all disks of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
+	}
 	return b.injectRecorded(ctx)
 }
 
@@ -71,13 +82,43 @@ func (b *builder) track(ctx context.Context) (err error) {
 	if !b.image.GetCapturedLive() || b.guest.Spec.GetAdopt() != "" {
 		return nil
 	}
-	blocks := map[string]repository.Ref{}
+	if b.tracked, err = b.keeper.Rounds.TrackRestored(ctx, b.guest); err != nil {
+		return err
+	}
 	for _, mem := range b.guest.Machine.Memory() {
-		if blocks[mem.Name], err = storage.RefOf(storage.Find(b.image, storage.KindMemory, mem.Name)); err != nil {
+		if err := b.setOrigin(storage.Find(b.image, storage.KindMemory, mem.Name)); err != nil {
 			return err
 		}
 	}
-	b.tracked, err = b.keeper.Rounds.TrackRestored(ctx, b.guest, blocks)
+	return nil
+}
+
+// trackDisks is track for the disks that were captured live.
+func (b *builder) trackDisks(ctx context.Context) error {
+	for _, d := range b.guest.Spec.Disks {
+		data := storage.Find(b.image, storage.KindDiskData, d.Name)
+		if b.tracked == nil || data == nil {
+			continue
+		}
+		own, err := storage.DiskOwn(ctx, b.reader, b.image, d.Name)
+		if err != nil {
+			return err
+		}
+		if err := b.guest.Machine.Disks().Begin(ctx, d.Name, own, own); err != nil {
+			return err
+		}
+		if err := b.setOrigin(data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *builder) setOrigin(o *api.ImageObject) error {
+	ref, err := storage.RefOf(o)
+	if err == nil {
+		b.tracked.SetOrigin(o.Kind, o.Name, member.Origin{Ref: ref, Guide: o.Guide, Packs: b.packs})
+	}
 	return err
 }
 

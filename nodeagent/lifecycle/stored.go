@@ -131,6 +131,11 @@ func (b *builder) serve(ctx context.Context, job filler.Job) (string, error) {
 	if err := b.reader.CheckBases(ctx, job.Image); err != nil { // finds them; the filler does not search
 		return "", err
 	}
+	for _, o := range b.image.GetObjects() {
+		if ref, _ := storage.RefOf(o); ref == job.Image {
+			job.Guide = o.Guide
+		}
+	}
 	job.Packs, job.Bases = b.packs, b.keeper.Images.Places()
 	return b.keeper.Lazy.Serve(ctx, b.guest, job)
 }

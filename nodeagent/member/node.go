@@ -43,14 +43,15 @@ type Node struct {
 
 // Start makes the node take part in the cluster's rounds. record is the newest journal record of
 // the cluster's member, or nil for a new incarnation of the cluster.
-func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil) }
+func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil, nil) }
 
 // StartRestored is Start for a new incarnation. Unless it fails, it takes over the tracking of restored guests.
-func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored) error {
-	return n.start(c, nil, restored)
+// packs are those that the guests were made from.
+func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored, packs []string) error {
+	return n.start(c, nil, restored, packs)
 }
 
-func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored) error {
+func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored, packs []string) error {
 	if record == nil {
 		if err := n.Host.Journal.DeleteRound(c.Name); err != nil { // the record of an earlier incarnation
 			return err
@@ -72,7 +73,7 @@ func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored) erro
 		member: m, waiting: map[callKey][]chan answer{}, class: map[round.Epoch]fault.Class{},
 	}
 	r.worker = newWorker(r)
-	r.worker.takeOver(ctx, restored)
+	r.worker.takeOver(ctx, restored, packs)
 	c.SetRounds(r)
 	go func() {
 		defer close(r.stopped)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/fabric"
@@ -58,6 +60,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
 		}
 		g.noteHook(g.Hooks.Await(ctx))
+		g.Image.Store(proto.CloneOf(gi))
 		image.Guests = append(image.Guests, gi)
 		image.Reports = append(image.Reports, g.report)
 	}
@@ -71,6 +74,13 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	result, err := s.writer.Finish(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("persist: make packs durable: %w", err)
+	}
+	for _, g := range image.Guests {
+		for _, o := range g.Objects {
+			if ref, err := storage.RefOf(o); err == nil {
+				o.Guide = s.writer.Guide(ref)
+			}
+		}
 	}
 	s.countMemoryOnDisk()
 	image.Packs = result.Packs

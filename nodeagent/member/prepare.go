@@ -39,11 +39,11 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	for _, g := range r.cluster.Leftovers() {
 		return next, fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
 	}
-	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch)}); err != nil {
-		return next, fmt.Errorf("look for new packs: %w", err)
-	}
 	if err := w.buildOnOrigins(ctx); err != nil {
 		return next, err
+	}
+	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch)}); err != nil {
+		return next, fmt.Errorf("look for new packs: %w", err)
 	}
 	w.dropIncompleteBaselines()
 	if use := repo.IndexUse(); use.Declined > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"fermata/nodeagent/capture"
@@ -15,13 +16,18 @@ import (
 // tracking holds the Tracker of a guest's memory. It exists from the guest's first live checkpoint
 // on, or from its restore; see Restored.
 //
-// Concurrency: owned by the worker of the guest's cluster.
+// Concurrency: owned by the worker of the guest's cluster, except for what mu guards.
 type tracking struct {
 	tracker  *capture.Tracker
-	holeMark string        // see vmm.HolePuncher; from before the tracker existed
-	watched  int           // number by which the watchdog knows the tracker
-	budget   time.Duration // pause budget that the watchdog was given
+	holeMark string // see vmm.HolePuncher; from before the tracker existed
 	base     baseline
+	relayed  bool // the memory was still arriving when the tracking began
+
+	// The watchdog must not know the tracker while memory is missing, because it would turn that into zeros.
+	mu      sync.Mutex
+	ended   bool          // guarded by mu
+	watched int           // number by which the watchdog knows the tracker, or 0; guarded by mu
+	budget  time.Duration // pause budget for the watchdog; guarded by mu
 }
 
 // track returns the tracking of a guest's writes, and starts it if necessary.
@@ -71,23 +77,50 @@ func (n *Node) beginTracking(ctx context.Context, g *guest.Guest, pauseBudget ti
 		}
 		blocks = append(blocks, capture.Block{
 			Name: mem.Name, File: f, Offset: mem.Offset, Size: int64(mem.Size), Addr: mem.Addr,
+			Private: g.Machine.State().OverBases,
 		})
 	}
-	tracker, err := n.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend}, blocks)
+	link, err := n.Lazy.Link(ctx, g)
+	if err != nil {
+		return nil, errors.Join(err, closeBlocks(blocks))
+	}
+	t := &tracking{holeMark: mark, budget: pauseBudget, relayed: link != nil}
+	t.mu.Lock()
+	if t.relayed {
+		link.Alone = func() error { return n.watch(t) }
+		t.tracker, err = n.Budget.TrackRelayed(g.Machine.PID(), blocks, link)
+	} else {
+		t.tracker, err = n.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend}, blocks)
+	}
+	t.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	t := &tracking{tracker: tracker, holeMark: mark, budget: pauseBudget}
-	fd, ranges := tracker.Held()
-	if t.watched, err = n.Watchdog.Watch(fd, ranges, pauseBudget+watchdogSlack); err != nil {
-		return nil, errors.Join(err, tracker.Close())
+	if !t.relayed {
+		if err := n.watch(t); err != nil {
+			return nil, errors.Join(err, t.tracker.Close())
+		}
 	}
 	return t, nil
 }
 
+// watch makes the watchdog remove the protection of memory if the agent hangs.
+func (n *Node) watch(t *tracking) (err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.ended {
+		fd, ranges := t.tracker.Held()
+		t.watched, err = n.Watchdog.Watch(fd, ranges, t.budget+watchdogSlack)
+	}
+	return err
+}
+
 // rewatch tells the watchdog the pause budget of a round, if it knows another one.
 func (n *Node) rewatch(t *tracking, pauseBudget time.Duration) error {
-	if t.budget == pauseBudget {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.budget == pauseBudget || t.watched == 0 {
+		t.budget = pauseBudget
 		return nil
 	}
 	fd, ranges := t.tracker.Held()
@@ -103,8 +136,24 @@ func (n *Node) rewatch(t *tracking, pauseBudget time.Duration) error {
 func (n *Node) endTracking(t *tracking) error {
 	// The watchdog must forget the descriptor first, because its number may be reused once it is
 	// closed.
+	t.mu.Lock()
+	t.ended = true
 	err := n.Watchdog.Unwatch(t.watched)
+	t.mu.Unlock()
 	return errors.Join(err, t.tracker.Close())
+}
+
+// awaitMemory returns when all memory of a guest has arrived, so that it can be read like a file. It ends a tracking
+// from the time before, whose holes must be read only by its tracker.
+func (w *worker) awaitMemory(ctx context.Context, g *guest.Guest) error {
+	n := w.rounds.node
+	if t := w.tracked[g.Spec.Name]; t != nil && t.relayed {
+		delete(w.tracked, g.Spec.Name)
+		if err := n.endTracking(t); err != nil {
+			return fmt.Errorf("end tracking: %w", err)
+		}
+	}
+	return n.Lazy.AwaitMemory(ctx, g, lazyPatience)
 }
 
 func closeBlocks(blocks []capture.Block) error {

@@ -57,7 +57,10 @@ type baseline struct {
 	images map[objectKey]*repository.Image
 	failed bool // images were dropped because a round could not store its own
 
+	origins map[objectKey]Origin // what the volume was restored from, unless a checkpoint was committed since
+
 	restored   bool // images are those from which the guest was restored
+	partial    bool // some of them lack parts, which count as written
 	incomplete bool // images were dropped because the repository has lost a part of them
 }
 
@@ -105,6 +108,9 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 	}
 	g.report.Mode = mode.String()
 	if mode == round.ModeStop {
+		if err := w.awaitMemory(ctx, g.Guest); err != nil {
+			return err
+		}
 		for _, m := range g.Machine.Memory() {
 			g.volumes = append(g.volumes, w.copier(s, g, capture.File{
 				Name: m.Name, Path: m.Path, Offset: m.Offset, Size: int64(m.Size), Memory: true,

@@ -45,11 +45,12 @@ type worker struct {
 	abandon context.CancelFunc // cancels the action in progress; guarded by mu
 	storing round.ID           // round whose repository operations leave cancels; guarded by mu
 	leave   context.CancelFunc // cancels a round's repository operations; nil before the first round; guarded by mu
+	asked   chan func()        // functions that the worker calls between two actions
 	wake    chan struct{}      // has room for one value, which is sent when queue grows
 }
 
 func newWorker(r *Rounds) *worker {
-	return &worker{rounds: r, wake: make(chan struct{}, 1), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
+	return &worker{rounds: r, wake: make(chan struct{}, 1), asked: make(chan func()), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
 		storedBases: map[repository.Ref]storedBase{}}
 }
 
@@ -80,6 +81,9 @@ func (w *worker) run(ctx context.Context) {
 		if !ok {
 			select {
 			case <-w.wake:
+				continue
+			case f := <-w.asked:
+				f()
 				continue
 			case <-ctx.Done():
 				if err := errors.Join(w.free(), w.untrack()); err != nil {

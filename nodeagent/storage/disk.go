@@ -53,3 +53,18 @@ func DiskClusters(ctx context.Context, reader *repository.Reader, image *api.Gue
 	nonZero = make(qcow2.Clusters, len(held))
 	return held, nonZero, reader.NonZero(ctx, dataRef, nonZero.Add)
 }
+
+// DiskOwn returns the parts of a disk that its object of kind KindDiskData describes. It is the inverse of DiskMap.
+func DiskOwn(ctx context.Context, reader *repository.Reader, image *api.GuestImage, disk string) (own extent.Set, err error) {
+	size := int64(Find(image, KindDiskData, disk).GetSizeBytes())
+	bitmap := Find(image, KindDiskMap, disk)
+	if bitmap == nil {
+		return own, fault.New(fault.Corrupt, "the image of guest %s does not contain this disk", image.GetGuest())
+	}
+	ref, err := RefOf(bitmap)
+	if err != nil {
+		return own, err
+	}
+	held, err := reader.ReadBytes(ctx, ref, qcow2.ClustersLen(size))
+	return qcow2.Clusters(held).Parts(size), err
+}

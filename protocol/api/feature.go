@@ -7,7 +7,7 @@ const (
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
-	FeatureLazyMemory     = "lazy-memory"     // memory, in_place and share_memory of CreateGuestsRequest
+	FeatureLazyMemory     = "lazy-memory"     // memory, in_place, share_memory and new_generation of CreateGuestsRequest
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
@@ -21,6 +21,7 @@ func Features() []string {
 		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
+		FeatureLazyMemory,
 	}
 }
 
@@ -34,3 +35,6 @@ const (
 	WayShared  = "shared"
 	WayInPlace = "in-place"
 )
+
+// IsLazy reports whether the guest ran before its memory was there.
+func (l *GuestLoad) IsLazy() bool { return l.GetWay() == WayLazy || l.GetWay() == WayShared }

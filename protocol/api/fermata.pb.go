@@ -8117,7 +8117,8 @@ type CreateGuestsRequest struct {
 	// in_place replaces the guests that an earlier incarnation has on the node, so that no DestroyGuests has to come
 	// first. Where it can, the node keeps their QEMUs and puts back only what has changed.
 	InPlace       bool `protobuf:"varint,31,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
-	ShareMemory   bool `protobuf:"varint,32,opt,name=share_memory,json=shareMemory,proto3" json:"share_memory,omitempty"` // guests that come from the same image may share their memory until they write to it
+	ShareMemory   bool `protobuf:"varint,32,opt,name=share_memory,json=shareMemory,proto3" json:"share_memory,omitempty"`       // guests that come from the same image may share their memory until they write to it
+	NewGeneration bool `protobuf:"varint,33,opt,name=new_generation,json=newGeneration,proto3" json:"new_generation,omitempty"` // restored guests get a new vmgenid, because they are copies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8253,6 +8254,13 @@ func (x *CreateGuestsRequest) GetInPlace() bool {
 func (x *CreateGuestsRequest) GetShareMemory() bool {
 	if x != nil {
 		return x.ShareMemory
+	}
+	return false
+}
+
+func (x *CreateGuestsRequest) GetNewGeneration() bool {
+	if x != nil {
+		return x.NewGeneration
 	}
 	return false
 }
@@ -10393,7 +10401,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xdc\x04\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\x83\x05\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -10410,7 +10418,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\flogin_secret\x18\x13 \x01(\fR\vloginSecret\x121\n" +
 	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x12\x19\n" +
 	"\bin_place\x18\x1f \x01(\bR\ainPlace\x12!\n" +
-	"\fshare_memory\x18  \x01(\bR\vshareMemory\"\x87\x01\n" +
+	"\fshare_memory\x18  \x01(\bR\vshareMemory\x12%\n" +
+	"\x0enew_generation\x18! \x01(\bR\rnewGeneration\"\x87\x01\n" +
 	"\x12CheckGuestsRequest\x127\n" +
 	"\x06create\x18\x01 \x01(\v2\x1f.fermata.v1.CreateGuestsRequestR\x06create\x12\x1b\n" +
 	"\tread_data\x18\x02 \x01(\bR\breadData\x12\x1b\n" +

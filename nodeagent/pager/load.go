@@ -1,0 +1,170 @@
+package pager
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"fermata/imageio/extent"
+	"fermata/imageio/object"
+	"fermata/imageio/repository"
+	"fermata/protocol/wait"
+)
+
+// pieceBytes is how much the background loads at a time, with all processors. A fault that comes meanwhile shares the
+// repository's bandwidth with it.
+const pieceBytes = 2 * object.LeafBytes
+
+var buffers = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+
+// demand loads a unit for which somebody waits, unless that is being done. byGuest says that it is the guest.
+func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
+	s.mu.Lock()
+	first := s.account.beginWait(p, byGuest)
+	s.mu.Unlock()
+	if !first {
+		return
+	}
+	s.source.Demand()
+	go func() { // it may hang with the repository, and does nothing after Close
+		var loaded int64
+		_ = wait.Until(ctx, retryPause, func() (bool, error) { // fails only if ctx ends
+			var err error
+			loaded, err = s.load(ctx, p, 1)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.account.tried(p, loaded, err)
+			return err == nil, nil
+		})
+		// Only now, because a fault that comes while the unit counts as awaited gets no answer of its own.
+		b := s.blocks[p.block]
+		_ = s.fd.Wake(b.addresses(b.unit(p.unit))) // fails only if nobody waits
+	}()
+}
+
+// load loads n units from p on, unless they have arrived. It returns the size of their data.
+func (s *Server) load(ctx context.Context, p place, n int) (loaded int64, err error) {
+	b := &s.blocks[p.block]
+	flags := make([]byte, n)
+	if _, err := b.record.ReadAt(flags, int64(p.unit)); err != nil {
+		return 0, err
+	}
+	if first := bytes.IndexByte(flags, 0); first >= 0 {
+		part := extent.Extent{Off: b.unit(p.unit + first).Off}
+		part.Len = b.unit(p.unit+bytes.LastIndexByte(flags, 0)).End() - part.Off
+		buffer := buffers.Get().(*[pieceBytes]byte)
+		defer buffers.Put(buffer)
+		data, err := s.read(ctx, b.Block, part, buffer[:part.Len])
+		if err != nil {
+			return 0, err
+		}
+		select {
+		case <-s.ready:
+		case <-ctx.Done():
+			return 0, context.Cause(ctx)
+		}
+		if loaded, err = s.install(p.block, part.Off, data); err != nil {
+			return 0, err
+		}
+		if _, err := b.record.WriteAt(bytes.Repeat([]byte{1}, n), int64(p.unit)); err != nil {
+			return 0, err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.account.arrive(p, n, loaded)
+	return loaded, nil
+}
+
+// read reads a part of a block into buffer. It returns nil if the tree shows that the part has only zeros.
+func (s *Server) read(ctx context.Context, b Block, part extent.Extent, buffer []byte) (data []byte, err error) {
+	err = s.source.Read(ctx, b, func(image *repository.Opened) error {
+		for i := int(part.Off / object.LeafBytes); i < object.LeafCount(part.End()); i++ {
+			pages, err := image.Leaf(ctx, i)
+			if err != nil {
+				return err
+			}
+			if pages != nil {
+				data = buffer
+				_, err := image.ReadAt(ctx, data, part.Off)
+				return err
+			}
+		}
+		return nil
+	})
+	return data, err
+}
+
+// install creates the pages of data that are not all zeros, from an offset in block i on.
+func (s *Server) install(i int, off int64, data []byte) (installed int64, err error) {
+	b := s.blocks[i]
+	err = eachData(data, int(b.PageBytes), func(at int, pages []byte) error {
+		installed += int64(len(pages))
+		if base := s.bases[i]; base != nil {
+			return base.Fill(off+int64(at), pages)
+		}
+		return s.fd.Fill(b.addr+uint64(off)+uint64(at), pages, int(b.PageBytes))
+	})
+	return installed, err
+}
+
+// fill loads what the last restart has touched, and then everything else. When all has arrived, it makes serve end.
+func (s *Server) fill(ctx context.Context) {
+	before := s.readTouched()
+	s.loadTouched(ctx, before)
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+		return
+	}
+	save := sync.OnceFunc(func() {
+		s.mu.Lock()
+		touched := slices.Concat(before, s.account.touched)
+		s.mu.Unlock()
+		s.writeTouched(touched)
+	})
+	defer time.AfterFunc(touchedWithin, save).Stop()
+	if wait.Until(ctx, retryPause, func() (bool, error) { return s.loadRest(ctx), nil }) == nil {
+		save()
+		s.fd.Stop()
+	}
+}
+
+// loadRest tries once to load each piece that is missing, and reports whether all has arrived.
+func (s *Server) loadRest(ctx context.Context) bool {
+	var failure error
+	for i, b := range s.blocks {
+		per := int(pieceBytes / b.unitBytes())
+		for unit := 0; unit < b.units() && ctx.Err() == nil; unit += per {
+			p, n := place{i, unit}, min(per, b.units()-unit)
+			s.mu.Lock()
+			done := s.account.has(p, n)
+			s.mu.Unlock()
+			if done {
+				continue
+			}
+			s.source.Pace(ctx, pieceBytes, func() {
+				s.notePiece(time.Now(), failure)
+				if _, err := s.load(ctx, p, n); err != nil && !isDamage(failure) {
+					failure = err
+				}
+				s.notePiece(time.Time{}, failure)
+			})
+			if failure != nil && !isDamage(failure) { // the next piece would fail, too
+				return false
+			}
+		}
+	}
+	return failure == nil && ctx.Err() == nil
+}
+
+// notePiece notes since when the background is loading a piece, and what has gone wrong in this pass.
+func (s *Server) notePiece(since time.Time, failure error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.account.pieceSince = since; since.IsZero() || failure != nil {
+		s.account.pieceFailure = failure
+	}
+}

@@ -1,0 +1,208 @@
+// Package rewind takes a guest back to a checkpoint without ending its QEMU. It puts back only what differs: the parts
+// that the guest has written since an image that is known, and the parts in which that image differs from the
+// checkpoint.
+//
+//	Survey ── Verify                 while the guest runs
+//	Survey ── (pause) ── Apply
+package rewind
+
+import (
+	"context"
+	"fmt"
+
+	"fermata/imageio/extent"
+	"fermata/imageio/object"
+	"fermata/imageio/repository"
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/member"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// Known is what a node knows about a guest's memory and disks.
+type Known struct {
+	origins map[key]member.Origin
+	written map[string]extent.Set // by block of memory; an estimate
+}
+
+// key identifies an object of an image.
+type key struct{ kind, name string }
+
+// Know copies what the tracking of a guest knows. It does not block.
+func Know(g *guest.Guest, tracked *member.Restored) (Known, error) {
+	k := Known{origins: map[key]member.Origin{}, written: map[string]extent.Set{}}
+	var keys []key
+	for _, mem := range g.Machine.Memory() {
+		written, err := tracked.Tracker().Written(mem.Name)
+		if err != nil {
+			return k, fmt.Errorf("the writes to its memory are not known: %w", err)
+		}
+		k.written[mem.Name], keys = written, append(keys, key{storage.KindMemory, mem.Name})
+	}
+	for _, d := range g.Spec.Disks {
+		if !d.ReadOnly {
+			keys = append(keys, key{storage.KindDiskData, d.Name})
+		}
+	}
+	for _, at := range keys {
+		origin, known := tracked.Origin(at.kind, at.name)
+		if !known {
+			return k, fmt.Errorf("%s %s has had no live checkpoint since its agent started", at.kind, at.name)
+		}
+		k.origins[at] = origin
+	}
+	return k, nil
+}
+
+// Source is the checkpoint to which a guest returns.
+type Source struct {
+	Repository *repository.Repository
+	Reader     *repository.Reader // of Packs
+	Packs      []string
+	Image      *api.GuestImage
+	Cache      *Cache
+}
+
+// Plan is the way of one guest back to a checkpoint.
+type Plan struct {
+	source Source
+	guest  *guest.Guest
+	known  Known
+	memory []*target
+	disks  []*diskTarget
+}
+
+// target is an object of the checkpoint.
+type target struct {
+	key
+	origin  member.Origin // describes it for the next Plan
+	image   *repository.Opened
+	differs extent.Set // from the object's present origin
+}
+
+// Survey compares what is known about a guest with a checkpoint. It changes nothing.
+func Survey(ctx context.Context, g *guest.Guest, known Known, source Source) (*Plan, error) {
+	p := &Plan{source: source, guest: g, known: known}
+	for at, origin := range known.origins {
+		t, err := p.targetOf(ctx, at, origin)
+		if err != nil {
+			return nil, fmt.Errorf("%s %s: %w", at.kind, at.name, err)
+		}
+		if at.kind == storage.KindMemory {
+			p.memory = append(p.memory, t)
+			continue
+		}
+		own, err := storage.DiskOwn(ctx, source.Reader, source.Image, at.name)
+		if err != nil {
+			return nil, fmt.Errorf("disk %s: %w", at.name, err)
+		}
+		p.disks = append(p.disks, &diskTarget{t, own})
+	}
+	return p, nil
+}
+
+func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*target, error) {
+	obj := storage.Find(p.source.Image, at.kind, at.name)
+	if obj == nil || int64(obj.SizeBytes) != from.Ref.Size {
+		return nil, fault.New(fault.Mismatch, "the checkpoint has it in another size or form")
+	}
+	ref, err := storage.RefOf(obj)
+	if err != nil {
+		return nil, err
+	}
+	t := &target{key: at, origin: member.Origin{Ref: ref, Guide: obj.Guide, Packs: p.source.Packs}}
+	if t.image, err = p.source.Reader.Open(ctx, ref); err != nil {
+		return nil, err
+	}
+	if ref == from.Ref && from.Leaves != nil {
+		t.origin.Leaves = from.Leaves
+		return t, nil
+	}
+	if t.origin.Leaves, err = p.source.Reader.Leaves(ctx, ref); err != nil || ref == from.Ref {
+		return t, err
+	}
+	if from.Leaves == nil {
+		if from.Leaves, err = p.leavesOf(ctx, from); err != nil { // this says nothing about the checkpoint
+			return nil, fault.New(fault.NotFound, "the image from which it was restored cannot be read: %v", err)
+		}
+	}
+	for i, id := range t.origin.Leaves {
+		if id != from.Leaves[i] {
+			t.differs.Add(leafOf(i, ref.Size))
+		}
+	}
+	return t, nil
+}
+
+func (p *Plan) leavesOf(ctx context.Context, o member.Origin) ([]object.ID, error) {
+	reader, err := p.source.Repository.NewGuidedReader(o.Packs)
+	if err != nil {
+		return nil, err
+	}
+	reader.Follow(o.Ref, o.Guide)
+	return reader.Leaves(ctx, o.Ref)
+}
+
+// leafOf returns the extent of leaf i in an object of size bytes.
+func leafOf(i int, size int64) extent.Extent {
+	off := int64(i) * object.LeafBytes
+	return extent.Extent{Off: off, Len: min(object.LeafBytes, size-off)}
+}
+
+// leavesIn returns the numbers of the leaves that overlap parts.
+func leavesIn(parts extent.Set) (leaves []int) {
+	for e := range parts.RoundOut(object.LeafBytes).All() {
+		for off := e.Off; off < e.End(); off += object.LeafBytes {
+			leaves = append(leaves, int(off/object.LeafBytes))
+		}
+	}
+	return leaves
+}
+
+// Verify reads and verifies what Apply would put back now. It keeps as much of that as the Cache takes.
+func (p *Plan) Verify(ctx context.Context) error {
+	for _, t := range p.memory {
+		if err := p.eachLeaf(ctx, t, p.known.written[t.name].Union(t.differs), nil); err != nil {
+			return fmt.Errorf("memory %s: %w", t.name, err)
+		}
+	}
+	for _, t := range p.disks {
+		changes, err := p.guest.Machine.Disks().Changes(ctx, t.name)
+		if err == nil {
+			err = p.eachLeaf(ctx, t.target, t.changed(changes), nil)
+		}
+		if err != nil {
+			return fmt.Errorf("disk %s: %w", t.name, err)
+		}
+	}
+	return nil
+}
+
+// Apply gives the guest's memory and disks the content of the checkpoint, and returns how many bytes had differed. The
+// checkpoint is the origin of tracked from then on.
+//
+// Preconditions: the guest is paused, and tracked is what Know was called with.
+// On error: the guest must never run again.
+func (p *Plan) Apply(ctx context.Context, tracked *member.Restored) (put int64, err error) {
+	if err := tracked.Tracker().Settle(ctx); err != nil {
+		return 0, err
+	}
+	for _, t := range p.memory {
+		n, err := p.applyMemory(ctx, t, tracked.Tracker())
+		if err != nil {
+			return 0, fmt.Errorf("memory %s: %w", t.name, err)
+		}
+		put += n
+		tracked.SetOrigin(t.kind, t.name, t.origin)
+	}
+	for _, t := range p.disks {
+		n, err := p.applyDisk(ctx, t)
+		if err != nil {
+			return 0, fmt.Errorf("disk %s: %w", t.name, err)
+		}
+		put += n
+		tracked.SetOrigin(t.kind, t.name, t.origin)
+	}
+	return put, tracked.Tracker().Rebase(ctx)
+}

@@ -1,0 +1,47 @@
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/nodeagent/guest"
+	"fermata/vmm/descriptor"
+)
+
+// DropFrames discards the frames that are on their way to a guest. With sent, it also discards those that the guest
+// has sent.
+//
+// Preconditions: the guest has left the data plane, and is paused if sent is set.
+func DropFrames(g *guest.Guest, sent bool) error {
+	for _, n := range FabricCards(g.Spec) {
+		near, far, err := g.Machine.NICFiles(n.Name)
+		if err != nil {
+			return err
+		}
+		if err = drain(far); err == nil && sent {
+			err = drain(near)
+		}
+		if err := errors.Join(err, near.Close(), far.Close()); err != nil {
+			return fmt.Errorf("discard the frames of card %s: %w", n.Name, err)
+		}
+	}
+	return nil
+}
+
+// drain discards all datagrams that a socket has received.
+func drain(socket *os.File) error {
+	return descriptor.With(socket, func(fd int) error {
+		var first [1]byte
+		for {
+			switch _, _, err := unix.Recvfrom(fd, first[:], unix.MSG_DONTWAIT); {
+			case errors.Is(err, unix.EAGAIN):
+				return nil
+			case err != nil && !errors.Is(err, unix.EINTR):
+				return os.NewSyscallError("recv", err)
+			}
+		}
+	})
+}
