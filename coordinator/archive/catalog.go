@@ -94,8 +94,17 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 // refuses a checkpoint in which a verification found lost pages. If those were read errors, it verifies the
 // checkpoint again.
 func (a *Archive) Intact(ctx context.Context, cluster string, epoch uint64) (*manifest.Manifest, error) {
+	return a.intact(ctx, cluster, epoch, true)
+}
+
+// Unsuspected is like Intact, but opens no pack.
+func (a *Archive) Unsuspected(ctx context.Context, cluster string, epoch uint64) (*manifest.Manifest, error) {
+	return a.intact(ctx, cluster, epoch, false)
+}
+
+func (a *Archive) intact(ctx context.Context, cluster string, epoch uint64, open bool) (*manifest.Manifest, error) {
 	m, err := a.storage(ctx).Manifest(ctx, cluster, epoch)
-	if err == nil {
+	if err == nil && open {
 		err = a.storage(ctx).CheckReadable(ctx, m)
 	}
 	var known *repository.KnownDamage

@@ -23,10 +23,10 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 	}
 	return d.onEachNode(inc, nodes, StepCheck, func(n Node, client api.NodeClient) error {
 		p, checked := byNode[n.Name], false
-		if err := p.checkAgent(); err != nil {
+		if err := p.checkAgent(inc); err != nil {
 			return err
 		}
-		req := &api.CheckGuestsRequest{Create: requestFor(inc, p, peersOf(n, parts)), ReadData: readData}
+		req := &api.CheckGuestsRequest{Create: requestFor(inc, p, peersOf(n, parts)), ReadData: readData, ReadOnce: inc.ReadsOnce}
 		err := nodeconn.Follow(ctx, d.cfg.Create, func(ctx context.Context) (grpc.ServerStreamingClient[api.CheckGuestsUpdate], error) {
 			return client.CheckGuests(ctx, req)
 		}, func(u *api.CheckGuestsUpdate) {
@@ -41,7 +41,11 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 }
 
 // checkAgent refuses an agent that would take the image of a guest that has powered off for a damaged one.
-func (p Part) checkAgent() error {
+// It also refuses one that would ignore the wish for lazy memory.
+func (p Part) checkAgent(inc Incarnation) error {
+	if inc.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY && !p.Node.LoadsLazily {
+		return fault.New(fault.Mismatch, "its agent is too old for lazy memory; upgrade it, or leave out --lazy")
+	}
 	for _, image := range p.Images {
 		if image.GetPoweredOff() && !p.Node.LeavesOff {
 			return fault.New(fault.Mismatch, "guest %s had powered off, which this agent is too old to restore; "+

@@ -27,6 +27,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/fencing"
 	"fermata/protocol/login"
+	"fermata/protocol/text"
 )
 
 // Names of the steps in progress events, logs and errors.
@@ -45,6 +46,7 @@ type Node struct {
 	FabricAddress string // of its fabric listener
 	TakesDigest   bool   // it has api.FeatureMembersDigest
 	LeavesOff     bool   // it has api.FeaturePoweredOff
+	LoadsLazily   bool   // it has api.FeatureLazyMemory
 }
 
 // NodeOf returns the addresses of a registered node.
@@ -53,6 +55,7 @@ func NodeOf(info *api.NodeInfo) Node {
 		Name: info.GetName(), Address: info.GetAddress(), FabricAddress: info.GetFabricAddress(),
 		TakesDigest: slices.Contains(info.GetFeatures(), api.FeatureMembersDigest),
 		LeavesOff:   slices.Contains(info.GetFeatures(), api.FeaturePoweredOff),
+		LoadsLazily: slices.Contains(info.GetFeatures(), api.FeatureLazyMemory),
 	}
 }
 
@@ -75,13 +78,22 @@ type Incarnation struct {
 	Disks   api.DiskLoading // when nodes copy the disks of new guests
 	Fencing fencing.Policy
 
+	Memory api.MemoryLoading // when nodes load the memory of restored guests; unspecified: before they run
+	Shares bool              // see api.CreateGuestsRequest.ShareMemory
+	Copies bool              // see api.CreateGuestsRequest.NewGeneration
+	// InPlace lets the nodes that can do so end the guests of earlier incarnations themselves; see Part.Replaces.
+	InPlace bool
+	// ReadsOnce is api.CheckGuestsRequest.ReadOnce.
+	ReadsOnce bool
+
 	loginSecret [login.SecretBytes]byte // drawn by Create
 }
 
 // Made is the result of creating guests.
 type Made struct {
 	FramesInjected uint64
-	Lacking        []Lacking // guests whose images lack memory of their machines, sorted by name
+	Loads          []*api.GuestLoad // of restored guests, sorted by name; none from nodes without api.FeatureLazyMemory
+	Lacking        []Lacking        // guests whose images lack memory of their machines, sorted by name
 }
 
 // Lacking lists the memory blocks that the image of a guest lacks, as text from its node.
@@ -159,8 +171,10 @@ func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, pr
 	var all Made
 	for _, m := range made {
 		all.FramesInjected += m.FramesInjected
+		all.Loads = append(all.Loads, m.Loads...)
 		all.Lacking = append(all.Lacking, m.Lacking...)
 	}
+	slices.SortFunc(all.Loads, func(a, b *api.GuestLoad) int { return strings.Compare(a.Guest, b.Guest) })
 	slices.SortFunc(all.Lacking, func(a, b Lacking) int { return strings.Compare(a.Guest, b.Guest) })
 	return all, nil
 }
@@ -170,7 +184,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 	if err != nil {
 		return made, err
 	}
-	if err := p.checkAgent(); err != nil {
+	if err := p.checkAgent(inc); err != nil {
 		return made, err
 	}
 	req := requestFor(inc, p, peers)
@@ -201,6 +215,12 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 			return Made{}, err
 		}
 		made.FramesInjected += u.GetFramesInjected()
+		if load := u.GetLoad(); load != nil {
+			made.Loads = append(made.Loads, &api.GuestLoad{
+				Guest: spec.GetName(), Way: text.Clip(load.GetWay(), maxLoadText), Reason: text.Clip(load.GetReason(), maxLoadText),
+				PutBackBytes: load.GetPutBackBytes(),
+			})
+		}
 		if u.GetFirmwareReplaced() != "" || u.GetMemoryMissing() != "" {
 			made.Lacking = append(made.Lacking, Lacking{Guest: spec.GetName(), Replaced: u.GetFirmwareReplaced(), Missing: u.GetMemoryMissing()})
 		}
@@ -208,10 +228,17 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 	return made, nil
 }
 
+// maxLoadText bounds, in bytes, each text of a node about how it has restored a guest.
+const maxLoadText = 512
+
+// Replaces reports whether the part's node ends the guests of earlier incarnations when it creates those of inc.
+func (p Part) Replaces(inc Incarnation) bool { return inc.InPlace && p.Node.LoadsLazily }
+
 // requestFor returns the request for a node to create its part.
 func requestFor(inc Incarnation, p Part, peers []*api.Peer) *api.CreateGuestsRequest {
 	return &api.CreateGuestsRequest{
 		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks, Fencing: api.FencingOf(inc.Fencing),
+		Memory: inc.Memory, ShareMemory: inc.Shares, NewGeneration: inc.Copies, InPlace: p.Replaces(inc),
 		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks, Gateways: p.Gateways,
 	}
 }

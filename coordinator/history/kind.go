@@ -41,6 +41,7 @@ const (
 	GuestExited       = "guest-exited"
 	GuestPanicked     = "guest-panicked"
 	GuestHung         = "guest-hung"
+	GuestWaiting      = "guest-waiting" // for lazy memory that does not arrive
 	GuestPoweredOff   = "guest-powered-off"
 	Fenced            = "fenced"
 	Damage            = "damage"
@@ -55,7 +56,7 @@ const (
 func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
-		PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
+		GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
 	}
 	for _, k := range operationKinds {
 		kinds = append(kinds, k+Done, k+Failed)

@@ -1,5 +1,5 @@
 // Package hold decides when the hold of a start or restart on its packs ends. Guests with lazy disks
-// still read those packs after the operation has ended.
+// or lazy memory still read those packs after the operation has ended.
 package hold
 
 import (
@@ -36,11 +36,16 @@ type Holds struct {
 //
 // Preconditions: nobody is creating guests of that incarnation.
 func (h Holds) Needed(ctx context.Context, cluster string, epoch uint64) bool {
+	return h.needed(ctx, cluster, epoch, true)
+}
+
+// needed is Needed. lazyMemory is false if the guests are known to have none.
+func (h Holds) needed(ctx context.Context, cluster string, epoch uint64, lazyMemory bool) bool {
 	c, err := h.Store.Cluster(ctx, cluster)
 	if ctx.Err() != nil || err != nil && fault.ClassOf(err) != fault.NotFound {
 		return true
 	}
-	if err == nil && c.Since == epoch && !hasDisks(c) {
+	if err == nil && c.Since == epoch && !lazyMemory && !hasDisks(c) {
 		return false
 	}
 	if c.State == api.ClusterState_CLUSTER_STATE_STARTING && c.Since != epoch {
@@ -62,7 +67,7 @@ func (h Holds) Needed(ctx context.Context, cluster string, epoch uint64) bool {
 		}
 	}
 	return slices.ContainsFunc(seen.Guests(cluster), func(g *api.GuestStatus) bool {
-		return g.GetEpoch() == epoch && g.GetDiskMissingBytes() > 0
+		return g.GetEpoch() == epoch && (g.GetDiskMissingBytes() > 0 || g.GetMemory().GetMissingBytes() > 0)
 	})
 }
 
@@ -72,16 +77,23 @@ func hasDisks(c store.Cluster) bool {
 }
 
 // Release releases the hold of an incarnation whose guests have been created: at once if they do not
-// need it, and otherwise in the background.
+// need it, and otherwise in the background. They must have no lazy memory.
 func (h Holds) Release(cluster string, epoch uint64) {
-	if !h.try(cluster, epoch) {
+	if !h.try(cluster, epoch, false) {
 		h.watch(cluster, epoch)
 	}
 }
 
-func (h Holds) try(cluster string, epoch uint64) (released bool) {
+// ReleaseLazy is Release for guests that may have lazy memory.
+func (h Holds) ReleaseLazy(cluster string, epoch uint64) {
+	if !h.try(cluster, epoch, true) {
+		h.watch(cluster, epoch)
+	}
+}
+
+func (h Holds) try(cluster string, epoch uint64, lazyMemory bool) (released bool) {
 	ctx := h.Term.Context()
-	if h.Needed(ctx, cluster, epoch) {
+	if h.needed(ctx, cluster, epoch, lazyMemory) {
 		return false
 	}
 	h.Archive.LetGo(context.WithoutCancel(ctx), cluster, epoch)
@@ -90,7 +102,7 @@ func (h Holds) try(cluster string, epoch uint64) (released bool) {
 
 func (h Holds) watch(cluster string, epoch uint64) {
 	h.Term.Go(func() { // if the term ends first, the successor calls Adopt
-		_ = wait.Backoff(h.Term.Context(), firstPause, longestPause, func() (bool, error) { return h.try(cluster, epoch), nil })
+		_ = wait.Backoff(h.Term.Context(), firstPause, longestPause, func() (bool, error) { return h.try(cluster, epoch, true), nil })
 	})
 }
 
@@ -100,7 +112,7 @@ func (h Holds) Adopt(ctx context.Context) error {
 	return h.Term.Surely(ctx, func(ctx context.Context) error {
 		clusters, err := h.Store.Clusters(ctx)
 		for _, c := range clusters {
-			if c.Since != 0 && c.State != api.ClusterState_CLUSTER_STATE_STARTING && hasDisks(c) {
+			if c.Since != 0 && c.State != api.ClusterState_CLUSTER_STATE_STARTING && (hasDisks(c) || c.ShouldRun()) {
 				h.watch(c.Name, c.Since)
 			}
 		}

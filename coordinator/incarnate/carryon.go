@@ -79,6 +79,7 @@ func (r *Raise) Resume(op store.Operation, in Intent) {
 	if in.Touched {
 		r.phase = Touched
 	}
+	r.lazy = r.MayBeLazy()
 	r.Automatic = op.By == history.Automatic
 }
 

@@ -37,13 +37,17 @@ func (r *Raise) clear(ctx context.Context, plan Plan) error {
 // destroy ends the guests that an earlier incarnation of the cluster may have left, on every
 // node that answers. It must succeed on the nodes that will run new guests. On other nodes
 // a failure is only noted, because agents refuse frames from an older incarnation. destroy
-// returns these nodes.
+// returns these nodes. It leaves out nodes that end the guests as they create the new ones. No new
+// guest runs before all nodes have done that.
 func (r *Raise) destroy(ctx context.Context, plan Plan) (unended []string, err error) {
-	r.Progress(&api.Event{Step: deploy.StepDestroy})
+	r.step(deploy.StepDestroy)
 	var needed, others []deploy.Node
 	for _, v := range r.Seen.Usable() {
-		if slices.ContainsFunc(plan.Parts, func(part deploy.Part) bool { return part.Node.Name == v.Info.GetName() }) {
-			needed = append(needed, v.Place())
+		i := slices.IndexFunc(plan.Parts, func(part deploy.Part) bool { return part.Node.Name == v.Info.GetName() })
+		if i >= 0 {
+			if !plan.Parts[i].Replaces(r.incarnation) {
+				needed = append(needed, v.Place())
+			}
 		} else if !store.IsJobCluster(r.Into) || len(inventory.Nodes{v}.Guests(r.Into)) > 0 { // a site has many jobs
 			others = append(others, v.Place())
 		}

@@ -57,7 +57,7 @@ func (r *Raise) Fail(cause error) error {
 		}
 	}
 	// Guests that cannot be ended still need the hold, and so does a successor that releases them.
-	defer r.Holds().Release(r.Into, r.Epoch())
+	defer r.letGo()
 	switch {
 	case r.Term.Context().Err() != nil: // a successor finds the record of the operation and cleans up
 		return fault.Wrap(fault.Unknown, errors.Join(term.ErrDeposed, cause), "")

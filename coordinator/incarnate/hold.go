@@ -28,7 +28,7 @@ func (r *Raise) hold(ctx context.Context, plan Plan) error {
 }
 
 // held takes the result of an attempt to hold something. Without the hold, the Raise continues with a warning, and
-// with eager disks: lazy ones would need the packs for longer.
+// with eager disks and memory: lazy ones would need the packs for longer.
 func (r *Raise) held(err error, warning string) error {
 	if err == nil || errors.Is(err, repository.ErrNotFound) {
 		return err
@@ -36,7 +36,19 @@ func (r *Raise) held(err error, warning string) error {
 	if r.incarnation.Disks == api.DiskLoading_DISK_LOADING_LAZY {
 		return fault.WithHint(err, "lazy disks need a hold on their data; leave out --lazy-disks")
 	}
-	r.incarnation.Disks = api.DiskLoading_DISK_LOADING_EAGER
+	if r.incarnation.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY {
+		return fault.WithHint(err, "lazy memory needs a hold on its data; leave out --lazy")
+	}
+	r.incarnation.Disks, r.incarnation.Memory = api.DiskLoading_DISK_LOADING_EAGER, api.MemoryLoading_MEMORY_LOADING_EAGER
 	r.Warn(string(r.Kind), warning, err)
 	return nil
+}
+
+// letGo releases the hold of the latest attempt as soon as its guests do not need it.
+func (r *Raise) letGo() {
+	if r.lazy {
+		r.Holds().ReleaseLazy(r.Into, r.Epoch())
+	} else {
+		r.Holds().Release(r.Into, r.Epoch())
+	}
 }

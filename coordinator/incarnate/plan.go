@@ -48,11 +48,13 @@ func (l *Leader) Holds() hold.Holds {
 // Order is what was asked for. It stays the same for all plans that a Raise tries.
 type Order struct {
 	Kind      store.Kind
-	Into      string  // cluster that gets the guests
-	Request   Request // the operator's, stored for a successor
-	StepClock bool    // the guests' clocks are set before any frame flows
-	ReadData  bool    // the check reads all data, even if no guests are replaced
-	Automatic bool    // it is a recovery, which no operator has asked for
+	Into      string            // cluster that gets the guests
+	Request   Request           // the operator's, stored for a successor
+	StepClock bool              // the guests' clocks are set before any frame flows
+	ReadData  bool              // the check reads all data, even if no guests are replaced
+	Memory    api.MemoryLoading // for the nodes; see deploy.Incarnation
+	Copies    bool              // the guests learn that they are copies, and draw new random numbers
+	Automatic bool              // it is a recovery, which no operator has asked for
 	Progress  func(*api.Event)
 }
 

@@ -33,10 +33,16 @@ type Raise struct {
 	before      *Former            // record to which a failure returns before Touched; nil: there is no way back
 	incarnation deploy.Incarnation // of the latest attempt
 	replaced    replaced
+	lazy        bool // guests of the latest attempt may have lazy memory
+	steps       steps
 }
 
 // Raise returns a Raise in the phase Planning.
-func (l *Leader) Raise(o Order) *Raise { return &Raise{Leader: l, Order: o} }
+func (l *Leader) Raise(o Order) *Raise {
+	r := &Raise{Leader: l, Order: o}
+	r.steps.begin(stepPlan)
+	return r
+}
 
 // Phase returns how far the Raise has come.
 func (r *Raise) Phase() Phase { return r.phase }
@@ -66,10 +72,19 @@ func MayRun(g *api.GuestStatus) bool {
 	}
 }
 
+// MayBeLazy reports whether the nodes may restore memory lazily, or in place.
+func (o Order) MayBeLazy() bool {
+	return o.Memory == api.MemoryLoading_MEMORY_LOADING_AUTO || o.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY
+}
+
 // attempt returns the incarnation that an attempt in epoch begins.
-func (r *Raise) attempt(epoch uint64) deploy.Incarnation {
+func (r *Raise) attempt(epoch uint64, plan Plan) deploy.Incarnation {
 	inc := r.Incarnation(r.Into, epoch)
-	inc.Disks = r.Request.GetDisks()
+	inc.Disks, inc.Memory, inc.Shares, inc.ReadsOnce = r.Request.GetDisks(), r.Memory, r.branches(plan), !r.ReadData
+	inc.Copies = r.Copies
+	// The QEMU of an adopted guest must be released before its new one is checked.
+	adopted := slices.ContainsFunc(r.Seen.Guests(r.Into), (*api.GuestStatus).GetAdopted)
+	inc.InPlace = r.MayBeLazy() && r.Replaces() && !adopted
 	return inc
 }
 
@@ -80,20 +95,29 @@ func (r *Raise) Check(ctx context.Context, plan Plan) error {
 	if err != nil {
 		return err
 	}
-	r.Progress(&api.Event{Step: deploy.StepCheck})
+	r.step(deploy.StepCheck)
 	for _, note := range plan.Notes {
 		r.Progress(&api.Event{Step: deploy.StepCheck, Text: note})
 	}
-	if err := r.Deployer.Check(ctx, r.attempt(epoch), plan.Parts, r.ReadData || r.Replaces(), r.Progress); err != nil {
+	readData := r.ReadData || r.Replaces() && !r.hurries(plan)
+	if err := r.Deployer.Check(ctx, r.attempt(epoch, plan), plan.Parts, readData, r.Progress); err != nil {
 		return err
 	}
 	return failpoint.Inject(ctx, failpoint.CoordinatorAfterCheck)
 }
 
+// hurries reports whether guests may be ended before their checkpoint has been read. That is so in a recovery: the
+// cluster has failed already, and damage that shows later leads to an older checkpoint all the same.
+func (r *Raise) hurries(plan Plan) bool {
+	eager := slices.ContainsFunc(plan.Parts, func(p deploy.Part) bool { return !p.Node.LoadsLazily })
+	return r.Automatic && r.MayBeLazy() && !eager
+}
+
 // Result describes guests that run.
 type Result struct {
 	deploy.Made
-	ClockNotStepped []string // guests whose clock could not be set, each with the reason
+	Steps           []*api.StepTime // since the Raise was made
+	ClockNotStepped []string        // guests whose clock could not be set, each with the reason
 }
 
 // Run makes one attempt to create the guests and release them. On error guests may remain until Run is
@@ -102,6 +126,7 @@ type Result struct {
 // Once it is about to end guests that may be running, it continues even if the caller
 // disconnects: nobody wants a cluster without guests.
 func (r *Raise) Run(ctx context.Context, plan Plan) (Result, error) {
+	r.steps.begin(stepRecord)
 	if err := r.begin(ctx, plan); err != nil {
 		return Result{}, err
 	}
@@ -112,6 +137,7 @@ func (r *Raise) Run(ctx context.Context, plan Plan) (Result, error) {
 		return Result{}, err
 	}
 	up, err := r.bringUp(ctx, plan)
+	up.Steps = r.steps.all()
 	if !Uncertain(err) || r.Term.Context().Err() != nil {
 		return up, err
 	}
@@ -151,7 +177,7 @@ func (r *Raise) begin(ctx context.Context, plan Plan) error {
 	if r.Epoch() != 0 { // belongs to an attempt that failed
 		r.Archive.LetGo(context.WithoutCancel(r.Term.Context()), r.Into, r.Epoch())
 	}
-	r.incarnation = r.attempt(epoch)
+	r.incarnation = r.attempt(epoch, plan)
 	if err := r.record(ctx, plan); err != nil {
 		return err
 	}
@@ -188,10 +214,12 @@ func (l *Leader) Registered(ctx context.Context, names []string) (nodes []*api.N
 
 // bringUp creates the guests of every part and releases them together.
 func (r *Raise) bringUp(ctx context.Context, plan Plan) (up Result, err error) {
-	r.Progress(&api.Event{Step: deploy.StepCreate})
+	r.step(deploy.StepCreate)
+	r.lazy = r.MayBeLazy()
 	if up.Made, err = r.Deployer.Create(ctx, r.incarnation, plan.Parts, r.Progress); err != nil {
 		return up, err
 	}
+	r.lazy = slices.ContainsFunc(up.Loads, (*api.GuestLoad).IsLazy)
 	if err := failpoint.Inject(ctx, failpoint.CoordinatorAfterCreate); err != nil {
 		return up, err
 	}
@@ -209,18 +237,18 @@ func (r *Raise) release(ctx context.Context, nodes []deploy.Node) (notStepped []
 		r.Nodes.NoteCreated(node.Name)
 	}
 	if r.StepClock {
-		r.Progress(&api.Event{Step: deploy.StepClocks})
+		r.step(deploy.StepClocks)
 		if notStepped, err = r.Deployer.StepClocks(ctx, r.incarnation, nodes); err != nil {
 			return notStepped, err
 		}
 	}
-	r.Progress(&api.Event{Step: deploy.StepRelease})
+	r.step(deploy.StepRelease)
 	return notStepped, r.Deployer.Release(ctx, r.incarnation, nodes)
 }
 
 // Succeed records that the guests are running, and ends the operation.
 func (r *Raise) Succeed() error {
-	r.Holds().Release(r.Into, r.Epoch())
+	r.letGo()
 	if err := failpoint.Inject(r.Term.Context(), failpoint.CoordinatorBeforeEnd); err != nil {
 		return err
 	}

@@ -37,6 +37,8 @@ func troublesOf(info *api.NodeInfo) (all []trouble, texts []string) {
 		}
 		if ended {
 			add(trouble{kind, g.GetCluster(), g.GetName(), g.GetEpoch()}, g.GetReason())
+		} else if g.GetMemory().GetWaiting() {
+			add(trouble{history.GuestWaiting, g.GetCluster(), g.GetName(), g.GetEpoch()}, g.GetReason())
 		}
 	}
 	for _, cluster := range info.GetIsolated() {

@@ -24,14 +24,17 @@ func automatic(kind, cluster string) *api.Operation {
 //
 // On error: the class is busy if the restart has to wait for its turn, or if the cluster has changed.
 func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
-	o, err := r.restarting(&api.RestartRequest{Cluster: failed.Name, Rollback: true}, quiet)
+	o, err := r.restarting(&api.RestartRequest{Cluster: failed.Name, Rollback: true, Memory: api.MemoryLoading_MEMORY_LOADING_AUTO}, quiet)
 	if err != nil {
 		return err
 	}
 	o.up.Automatic = true
-	_, err = r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
+	result, err := r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
 		restart: o, holds: func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending },
 	})
+	if err == nil {
+		_, err = o.arrive(ctx, result)
+	}
 	return err
 }
 
@@ -40,6 +43,7 @@ func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 type conditional struct {
 	*restart
 	holds func(store.Cluster) bool // reports whether the decision is still right
+	on    map[string]string        // node of each guest; nil: only pinned guests stay
 
 	found store.Cluster // set by plan
 }
@@ -52,11 +56,13 @@ func (o *conditional) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o.req.On = assign.AsPinned(s, o.found.Assignments).On
+	if o.req.On = o.on; o.on == nil {
+		o.req.On = assign.AsPinned(s, o.found.Assignments).On
+	}
 	if err := o.restart.plan(ctx); err != nil || !o.up.Automatic {
 		return err
 	}
-	// The plan has read the whole checkpoint. Meanwhile the policy may have changed, or the node come back.
+	// The plan may have read the whole checkpoint. Meanwhile the policy may have changed, or the node come back.
 	if err := o.confirm(ctx); err != nil {
 		return err
 	}

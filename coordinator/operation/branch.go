@@ -1,14 +1,12 @@
 package operation
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
 
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/record"
-	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -32,8 +30,14 @@ func (r *Runner) Branch(ctx context.Context, req *api.BranchRequest, p Progress)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
-	return r.doOnce(ctx, store.Restart, b.cluster, req.GetRequestId(), b)
+	result, err := r.doOnce(ctx, store.Restart, b.cluster, req.GetRequestId(), b)
+	if end(); err != nil {
+		return nil, err
+	}
+	if result, err = b.arrive(ctx, result); err != nil {
+		return nil, errors.Join(err, b.forget())
+	}
+	return result, nil
 }
 
 func (r *Runner) branching(req *api.BranchRequest, p Progress) (*branch, error) {
@@ -47,12 +51,19 @@ func (r *Runner) branching(req *api.BranchRequest, p Progress) (*branch, error) 
 	case store.IsJobCluster(name):
 		return nil, reservedName(name)
 	}
+	memory, err := memoryLoading(req.GetMemory())
+	if err != nil {
+		return nil, err
+	}
 	up := r.leader.Raise(incarnate.Order{
-		Kind: store.Restart, Into: name, Request: req, StepClock: req.GetStepClock(), Progress: p,
+		Kind: store.Restart, Into: name, Request: req, StepClock: req.GetStepClock(), Progress: p, Memory: memory,
+		Copies: !req.GetSameRandomness(),
 	})
 	return &branch{restart: &restart{
 		Runner: r, cluster: name, up: up, begun: time.Now(), search: search{up: up, cluster: of, named: epoch},
-		req: &api.RestartRequest{Cluster: name, On: req.GetOn(), Nodes: req.GetNodes(), StepClock: req.GetStepClock()},
+		req: &api.RestartRequest{
+			Cluster: name, On: req.GetOn(), Nodes: req.GetNodes(), StepClock: req.GetStepClock(), Memory: req.GetMemory(),
+		},
 	}}, nil
 }
 
@@ -98,8 +109,8 @@ func (b *branch) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	next, err := spec.WithPoliciesOf(c.Spec, b.source.Spec)
-	if err == nil && !bytes.Equal(c.Spec, next) {
+	differs, err := b.source.replacesSpecOf(c)
+	if differs {
 		return b.taken("has another specification")
 	}
 	return err
@@ -107,15 +118,20 @@ func (b *branch) plan(ctx context.Context) error {
 
 func (b *branch) run(ctx context.Context) (*api.Event, error) {
 	result, err := b.restart.run(ctx)
-	if err == nil || !b.fresh {
-		return result, err
+	if err != nil {
+		return nil, errors.Join(err, b.forget())
 	}
+	return result, nil
+}
+
+// forget deletes the cluster of a branch that has failed, if it is new and has no guests.
+func (b *branch) forget() error {
 	lasts := b.Term.Context()
-	c, lookErr := b.Store.Cluster(lasts, b.cluster)
-	if lookErr == nil && c.State == api.ClusterState_CLUSTER_STATE_STOPPED {
-		err = errors.Join(err, b.Store.DeleteCluster(lasts, b.Term.Fence(), b.cluster))
+	c, err := b.Store.Cluster(lasts, b.cluster)
+	if !b.fresh || err != nil || c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+		return nil
 	}
-	return nil, err
+	return b.Store.DeleteCluster(lasts, b.Term.Fence(), b.cluster)
 }
 
 func (b *branch) recover(ctx context.Context) error { return b.carryOn(ctx, b.up, b) }

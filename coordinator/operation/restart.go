@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/coordinator/assign"
@@ -27,6 +28,7 @@ type restart struct {
 	up      *incarnate.Raise
 	search  search
 	begun   time.Time
+	stays   bool // guests that run stay on their nodes; see place
 
 	source *source // set by plan
 }
@@ -38,10 +40,14 @@ func (r *Runner) Restart(ctx context.Context, req *api.RestartRequest, p Progres
 	if err != nil {
 		return nil, err
 	}
-	if req.GetDryRun() {
+	if o.stays = req.GetRollback(); req.GetDryRun() {
 		return o.rehearse(ctx)
 	}
-	return r.doOnce(ctx, store.Restart, o.cluster, req.GetRequestId(), o)
+	result, err := r.doOnce(ctx, store.Restart, o.cluster, req.GetRequestId(), o)
+	if err != nil {
+		return nil, err
+	}
+	return o.arrive(ctx, result)
 }
 
 func (r *restart) screen(ctx context.Context) error {
@@ -74,7 +80,11 @@ func (r *Runner) Move(ctx context.Context, cluster string, oldest uint64, p Prog
 		return nil, err
 	}
 	o.search.oldest = oldest
-	return r.do(ctx, store.Restart, cluster, "", &conditional{restart: o, holds: func(c store.Cluster) bool { return c.Since < oldest }})
+	result, err := r.do(ctx, store.Restart, cluster, "", &conditional{restart: o, holds: func(c store.Cluster) bool { return c.Since < oldest }})
+	if err != nil {
+		return nil, err
+	}
+	return o.arrive(ctx, result)
 }
 
 // rehearse does a dry run. It changes nothing, so it does not claim the cluster.
@@ -95,8 +105,12 @@ func (r *Runner) restarting(req *api.RestartRequest, p Progress) (*restart, erro
 	if err != nil {
 		return nil, err
 	}
+	memory, err := memoryLoading(req.GetMemory())
+	if err != nil {
+		return nil, err
+	}
 	up := r.leader.Raise(incarnate.Order{
-		Kind: store.Restart, Into: req.GetCluster(), Request: req, StepClock: req.GetStepClock(),
+		Kind: store.Restart, Into: req.GetCluster(), Request: req, StepClock: req.GetStepClock(), Memory: memory,
 		ReadData: req.GetReadData() || req.GetDryRun(), Progress: p,
 	})
 	return &restart{
@@ -147,6 +161,9 @@ func (r *restart) choose(ctx context.Context) error {
 	}
 	if err := r.up.Look(ctx, r.req.GetNodes()); err != nil {
 		return err
+	}
+	if slices.ContainsFunc(r.up.Seen.Guests(r.cluster), func(g *api.GuestStatus) bool { return g.GetMemory().GetDamaged() }) {
+		r.up.Memory = api.MemoryLoading_MEMORY_LOADING_EAGER // or the guests could meet the same damage again
 	}
 	if err := r.checkIdle(ctx); err != nil {
 		return err
@@ -256,11 +273,13 @@ func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
 		}
 		return nil, err
 	}
+	took := time.Since(r.begun)
 	if err := r.up.Succeed(); err != nil {
 		return nil, err
 	}
 	report := r.report(src)
-	report.RestartUs, report.FramesInjected = uint64(time.Since(r.begun).Microseconds()), up.FramesInjected
+	report.RestartUs, report.FramesInjected = uint64(took.Microseconds()), up.FramesInjected
+	report.Steps, report.Loads = up.Steps, up.Loads
 	report.ClockStepped, report.ClockNotStepped = r.up.StepClock, up.ClockNotStepped
 	report.FirmwareReplaced, report.MemoryMissing = r.lacking(up.Lacking)
 	r.Logger.Info("cluster restarted", "cluster", r.cluster, "epoch", r.up.Epoch(), "checkpoint", report.CheckpointId,
@@ -286,10 +305,16 @@ func (r *restart) prepareRecord(ctx context.Context, src *source) error {
 	if err != nil {
 		return err
 	}
-	next, err := spec.WithPoliciesOf(c.Spec, src.Spec)
-	if err == nil && !bytes.Equal(c.Spec, next) {
+	differs, err := src.replacesSpecOf(c)
+	if differs {
 		r.Logger.Warn("replacing the cluster's specification by that of the checkpoint", "cluster", r.cluster, "epoch", src.From.Epoch)
 		src.NoWayBack = true
 	}
 	return err
+}
+
+// replacesSpecOf reports whether the specification of a cluster differs from that of the source in more than its policies.
+func (s *source) replacesSpecOf(c store.Cluster) (bool, error) {
+	next, err := spec.WithPoliciesOf(c.Spec, s.Spec)
+	return err == nil && !bytes.Equal(c.Spec, next), err
 }

@@ -17,11 +17,12 @@ import (
 
 // search finds the checkpoint for a restart: the one that the operator has named, or the newest intact one.
 type search struct {
-	up      *incarnate.Raise
-	cluster string // whose checkpoints are considered
-	named   uint64 // epoch of the requested checkpoint; 0: the newest intact one
-	newest  uint64 // newest epoch to consider if named is 0; 0: no limit
-	oldest  uint64 // likewise
+	up        *incarnate.Raise
+	cluster   string // whose checkpoints are considered
+	named     uint64 // epoch of the requested checkpoint; 0: the newest intact one
+	newest    uint64 // newest epoch to consider if named is 0; 0: no limit
+	oldest    uint64 // likewise
+	ofThisRun bool   // as in an automatic recovery, only checkpoints that the cluster continues are considered
 
 	left     []uint64         // epochs still to try, in order
 	suspects []manifest.Round // all that were found damaged
@@ -43,7 +44,7 @@ func (s *search) list(ctx context.Context) error {
 	if len(s.left) == 0 {
 		return fault.New(fault.NotFound, "cluster %s has %w", s.cluster, recovery.ErrNoCheckpoint)
 	}
-	if !s.up.Automatic && s.oldest == 0 { // only a person may return to a state that was left
+	if !s.up.Automatic && !s.ofThisRun && s.oldest == 0 { // only a person may return to a state that was left
 		return nil
 	}
 	c, err := s.up.Store.Cluster(ctx, s.cluster)

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/incarnate"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -27,7 +29,12 @@ type source struct {
 
 // inspect reads the metadata of a checkpoint and plans the restart. It changes nothing.
 func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, error) {
-	m, err := r.Archive.Intact(ctx, from.Cluster, from.Epoch)
+	read := r.Archive.Intact
+	eager := func(v *inventory.Node) bool { return !v.Place().LoadsLazily }
+	if r.up.MayBeLazy() && !r.up.ReadData && !slices.ContainsFunc(r.up.Seen.Usable(), eager) {
+		read = r.Archive.Unsuspected // the nodes open the packs that they need
+	}
+	m, err := read(ctx, from.Cluster, from.Epoch)
 	if err != nil {
 		return nil, err
 	}
@@ -58,8 +65,7 @@ func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, er
 	}
 	assign.FollowImages(s, images)
 	plan := incarnate.Plan{Spec: canonical, From: from, Oldest: r.search.oldest}
-	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
-	if plan.Layout, err = assign.Guests(s, r.up.Seen, wishes); err != nil {
+	if plan.Layout, err = r.place(s, job); err != nil {
 		return nil, err
 	}
 	for i := range plan.Parts {
@@ -76,6 +82,26 @@ func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, er
 		plan.Parts[i].Packs = m.Packs
 	}
 	return &source{spec: s, Plan: plan, disks: record.Disks(m), taken: time.Unix(0, m.CreatedUnixNS)}, nil
+}
+
+// place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
+// QEMUs.
+func (r *restart) place(s *spec.Spec, job *api.Job) (assign.Layout, error) {
+	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
+	if r.stays && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
+		here := assign.Wishes{On: map[string]string{}, Job: job}
+		for _, g := range r.up.Seen.Guests(r.cluster) {
+			if g.GetState() == api.GuestState_GUEST_STATE_RUNNING {
+				here.On[g.GetName()] = g.GetNode()
+			}
+		}
+		if len(here.On) == len(s.Guests) {
+			if layout, err := assign.Guests(s, r.up.Seen, here); err == nil {
+				return layout, nil
+			}
+		}
+	}
+	return assign.Guests(s, r.up.Seen, wishes)
 }
 
 // checkClocks refuses to step the clocks of guests without a guest agent.

@@ -9,6 +9,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 )
 
 const clusterName = "main"
@@ -174,6 +175,30 @@ func (s *site) restart(ctx context.Context, flags string) error {
 	return s.head.do(ctx, "fermata restart "+clusterName+" "+flags)
 }
 
+// rewind rolls back guests that have lazy memory, which must happen in place once that has arrived.
+func (s *site) rewind(ctx context.Context) error {
+	if err := s.awaitContinued(ctx, clusterName); err != nil {
+		return err
+	}
+	err := await(ctx, func() error { return s.everywhere(ctx, "! pgrep -f '[f]ermata disk-filler'") })
+	if err != nil {
+		return err
+	}
+	report, err := ask[struct {
+		Loads []struct{ Guest, Way, Reason string }
+	}](ctx, s.head, "rollback --lazy "+clusterName)
+	if err != nil {
+		return err
+	}
+	for _, load := range report.Loads {
+		if load.Way != api.WayInPlace {
+			return fmt.Errorf("guest %s was not rolled back in place: %s", load.Guest, load.Reason)
+		}
+	}
+	s.show("%d guests have run while their memory arrived, and were then rolled back in place", len(report.Loads))
+	return nil
+}
+
 func (s *site) cutPower(ctx context.Context) error {
 	for _, m := range s.machines {
 		m.powerOff()
@@ -195,7 +220,10 @@ func (s *site) cutPower(ctx context.Context) error {
 	for _, g := range shown.Guests {
 		places = append(places, g.Name+"="+other[g.Node])
 	}
-	if err := s.restart(ctx, "--on "+strings.Join(places, ",")); err != nil {
+	if err := s.restart(ctx, "--lazy --on "+strings.Join(places, ",")); err != nil {
+		return err
+	}
+	if err := s.rewind(ctx); err != nil {
 		return err
 	}
 	if err := s.awaitContinued(ctx, clusterName); err != nil {

@@ -22,6 +22,9 @@ branches:
     firmware_replaced: []
     memory_missing: []
     warnings: []
+    steps: []
+    resident_ms: 0
+    loads: []
   - cluster: trial-2
     checkpoint_id: demo@1
     dry_run: false
@@ -45,3 +48,6 @@ branches:
     firmware_replaced: []
     memory_missing: []
     warnings: []
+    steps: []
+    resident_ms: 0
+    loads: []

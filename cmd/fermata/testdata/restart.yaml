@@ -39,3 +39,6 @@ not_ended: []
 firmware_replaced: []
 memory_missing: []
 warnings: []
+steps: []
+resident_ms: 0
+loads: []

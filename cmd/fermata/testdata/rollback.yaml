@@ -43,3 +43,6 @@ memory_missing:
   - 'guest b: vga.rom; it may not survive a reboot: restart from an existing later checkpoint, or take a new one after a clean `fermata cluster start demo`'
 warnings:
   - the restart has no hold on its checkpoint; do not prune the repository while it runs (read-only file system)
+steps: []
+resident_ms: 0
+loads: []

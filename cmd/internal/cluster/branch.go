@@ -22,9 +22,8 @@ const maxBranches = 1000
 func newBranchCommand(o *operator) *cobra.Command {
 	var name string
 	var count int
-	var on []string
-	var loading loadingFlags
-	var stepClock bool
+	var flags restoreFlags
+	var sameRandomness bool
 	c := &cobra.Command{
 		Use:   "branch CHECKPOINT --as NAME",
 		Short: "Start a checkpoint as a new cluster, beside its original",
@@ -36,10 +35,12 @@ With --count N, the branches are NAME-1 to NAME-N. They start one after the
 other. If one fails, those before it keep running.
 
 A branch is a cluster like any other, but begins without policies for automatic
-checkpoints and recovery. Its guests continue with the same random numbers as
-the original. Remove it with "fermata cluster stop" and "cluster delete".
+checkpoints and recovery. Branches of one checkpoint on one node share their
+memory until they write to it. Guests with a vmgenid device learn that they are
+copies, and Linux then draws new random numbers. Remove a branch with "fermata
+cluster stop" and "cluster delete".
 
-For --on, --step-clock and lazy disks, see "fermata restart --help".`,
+For --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
 		Example: `  fermata branch sim@7 --as trial
   fermata branch sim@7 --as trial --count 8 --on node[3-4]`,
 		Args:              verb.Names("CHECKPOINT"),
@@ -53,28 +54,24 @@ For --on, --step-clock and lazy disks, see "fermata restart --help".`,
 		if err != nil {
 			return err
 		}
-		where, err := parseOn(on)
-		if err != nil {
-			return err
-		}
-		disks, err := loading.value()
+		w, err := flags.value()
 		if err != nil {
 			return err
 		}
 		o.Env.OnInterrupt("the branch that is starting is abandoned, and all other guests keep running")
 		return o.call(c.Context(), "branch "+args[0], func(conn *remote.Conn) error {
 			return o.branch(c.Context(), conn, names, &api.BranchRequest{
-				CheckpointId: args[0], On: where.guests, Nodes: where.nodes, StepClock: stepClock, Disks: disks,
+				CheckpointId: args[0], On: w.guests, Nodes: w.nodes, StepClock: flags.stepClock, Disks: w.disks,
+				Memory: w.memory, SameRandomness: sameRandomness,
 			})
 		})
 	}
 	c.Flags().StringVar(&name, "as", "", "`NAME` of the new cluster")
 	c.Flags().IntVar(&count, "count", 0, "start `N` branches, with numbered names")
-	c.Flags().StringArrayVar(&on, "on", nil, "place guests: `GUEST=NODE`[,…] or NODE[,…]")
-	c.Flags().BoolVar(&stepClock, "step-clock", false, "set the guests' clocks to the current time")
-	loading.add(c)
-	if err := errors.Join(c.MarkFlagRequired("as"), c.RegisterFlagCompletionFunc("on", o.completeNodes)); err != nil {
-		panic(err) // the flags are defined above
+	c.Flags().BoolVar(&sameRandomness, "same-randomness", false, "do not tell the guests that they are copies")
+	flags.add(c, o)
+	if err := c.MarkFlagRequired("as"); err != nil {
+		panic(err) // the flag is defined above
 	}
 	return o.Follows(c)
 }

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
@@ -30,4 +32,54 @@ func (f *loadingFlags) value() (api.DiskLoading, error) {
 	default:
 		return api.DiskLoading_DISK_LOADING_AUTO, nil
 	}
+}
+
+const memoryHelp = `Guests run before their memory is there, where that is safe and saves time. The
+command returns when all of it has arrived and is verified. With --lazy, it
+returns as soon as the guests run, and disks are lazy, too. With --eager, all is
+loaded first, into new QEMU processes.`
+
+// restoreFlags are the flags of all commands that restore guests from a checkpoint.
+type restoreFlags struct {
+	on          []string
+	stepClock   bool
+	lazy, eager bool
+	disks       loadingFlags
+}
+
+// restoreWishes is what restoreFlags ask for.
+type restoreWishes struct {
+	placement
+	disks  api.DiskLoading
+	memory api.MemoryLoading
+}
+
+func (f *restoreFlags) add(c *cobra.Command, o *operator) {
+	c.Flags().StringArrayVar(&f.on, "on", nil, "place guests: `GUEST=NODE`[,…] or NODE[,…]")
+	c.Flags().BoolVar(&f.stepClock, "step-clock", false, "set the guests' clocks to the current time")
+	c.Flags().BoolVar(&f.lazy, "lazy", false, "load memory and disks while the guests run")
+	c.Flags().BoolVar(&f.eager, "eager", false, "load memory and disks before the guests run")
+	f.disks.add(c)
+	if err := c.RegisterFlagCompletionFunc("on", o.completeNodes); err != nil {
+		panic(err) // the flag is defined above
+	}
+}
+
+// value returns the wishes. --lazy-disks and --eager-disks take precedence over --lazy and --eager.
+func (f *restoreFlags) value() (w restoreWishes, err error) {
+	if w.placement, err = parseOn(f.on); err != nil {
+		return w, err
+	}
+	if w.disks, err = f.disks.value(); err != nil {
+		return w, err
+	}
+	switch {
+	case f.lazy && f.eager:
+		return w, app.Usagef("give --lazy or --eager, not both")
+	case f.lazy:
+		w.memory, w.disks = api.MemoryLoading_MEMORY_LOADING_LAZY, cmp.Or(w.disks, api.DiskLoading_DISK_LOADING_LAZY)
+	case f.eager:
+		w.memory, w.disks = api.MemoryLoading_MEMORY_LOADING_EAGER, cmp.Or(w.disks, api.DiskLoading_DISK_LOADING_EAGER)
+	}
+	return w, nil
 }

@@ -34,7 +34,7 @@ time before any network traffic flows. This needs QEMU's guest agent
 (guest_agent: true in the specification). Without it, let chrony or phc2sys
 correct the clock in the guest. Monotonic clocks never jump.
 
-` + loadingHelp,
+` + memoryHelp + "\n\n" + loadingHelp,
 		Example: `  fermata restart demo
   fermata restart demo --from demo@7 --dry-run
   fermata restart demo --on a=node3,b=node4
@@ -49,10 +49,12 @@ func newRollbackCommand(o *operator) *cobra.Command {
 		Long: `Roll a cluster back to a checkpoint, even while it is running. Everything that
 its guests did since the checkpoint is lost.
 
-Fermata first checks the nodes and reads every page of the checkpoint. Only then
-does it end the running guests. If a check fails, they keep running.
+Fermata first checks the nodes and reads every page of the checkpoint, unless it
+has done so in the last ten minutes. If a check fails, the guests keep running.
+Where it can, it then keeps their QEMU processes, and puts back only what has
+changed. With --lazy, it reads only that for these guests.
 
-For --from, --on, --step-clock and lazy disks, see "fermata restart --help".`,
+For --from, --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
 		Example: `  fermata rollback demo
   fermata rollback demo --from 7 --dry-run`,
 	}, true)
@@ -63,39 +65,29 @@ For --from, --on, --step-clock and lazy disks, see "fermata restart --help".`,
 // asks for confirmation.
 func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Command {
 	var from string
-	var on []string
-	var loading loadingFlags
-	var dryRun, stepClock bool
+	var flags restoreFlags
+	var dryRun bool
 	c.Args = verb.Names("CLUSTER")
 	c.ValidArgsFunction = o.completeClusters
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		where, err := parseOn(on)
+		w, err := flags.value()
 		if err != nil {
 			return err
 		}
 		if err := checkFrom(args[0], from); err != nil {
 			return err
 		}
-		disks, err := loading.value()
-		if err != nil {
-			return err
-		}
 		req := &api.RestartRequest{
-			Cluster: args[0], From: from, On: where.guests, Nodes: where.nodes, DryRun: dryRun, Rollback: rollback, StepClock: stepClock,
-			Disks: disks,
+			Cluster: args[0], From: from, On: w.guests, Nodes: w.nodes, DryRun: dryRun, Rollback: rollback, StepClock: flags.stepClock,
+			Disks: w.disks, Memory: w.memory,
 		}
 		o.Env.OnInterrupt("the " + cmd.Name() + " is abandoned, and guests that run already keep running")
 		return o.putBack(cmd.Context(), cmd.Name()+" "+args[0], req)
 	}
 	c.Flags().StringVar(&from, "from", "latest", "`checkpoint` ID or epoch")
-	c.Flags().StringArrayVar(&on, "on", nil, "place guests: `GUEST=NODE`[,…] or NODE[,…]")
-	c.Flags().BoolVar(&stepClock, "step-clock", false, "set the guests' clocks to the current time")
-	loading.add(c)
+	flags.add(c, o)
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "check everything and show the placement only")
 	if err := c.RegisterFlagCompletionFunc("from", o.completeFrom); err != nil {
-		panic(err) // the flag is defined above
-	}
-	if err := c.RegisterFlagCompletionFunc("on", o.completeNodes); err != nil {
 		panic(err) // the flag is defined above
 	}
 	return o.Confirms(o.Follows(c), func(args []string) string {

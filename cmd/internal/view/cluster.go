@@ -66,7 +66,7 @@ type Guest struct {
 	Name        string `json:"name"`
 	Cluster     string `json:"cluster"`
 	Node        string `json:"node"`
-	State       string `json:"state"` // absent, running, paused, dead or unknown
+	State       string `json:"state"` // absent, running, paused, waiting (for lazy memory), dead or unknown
 	MemoryBytes uint64 `json:"memory_bytes"`
 	VCPUs       uint32 `json:"vcpus"`
 	PID         int32  `json:"pid"`
@@ -77,7 +77,8 @@ type Guest struct {
 	Reason string  `json:"reason"` // why it has ended or is paused
 	Ended  Instant `json:"ended"`  // null if it has not ended, or if the time is unknown
 
-	DiskMissingBytes uint64 `json:"disk_missing_bytes"` // data of lazy disks that its node has not copied yet
+	DiskMissingBytes uint64  `json:"disk_missing_bytes"` // data of lazy disks that its node has not copied yet
+	LazyMemory       Arrival `json:"lazy_memory,omitzero"`
 
 	PinnedCPUs []uint32 `json:"pinned_cpus,omitempty"` // processor of the node for each vCPU, if the guest is pinned
 }
@@ -146,7 +147,8 @@ func ofGuest(m *api.GuestStatus) Guest {
 		Name:        m.GetName(),
 		Cluster:     m.GetCluster(),
 		Node:        m.GetNode(),
-		State:       word("GUEST_STATE_", m.GetState().String()),
+		State:       guestState(m),
+		LazyMemory:  ofArrival(m.GetMemory()),
 		MemoryBytes: m.GetMemoryBytes(),
 		VCPUs:       m.GetVcpus(),
 		PinnedCPUs:  m.GetPinnedCpus(),
@@ -156,6 +158,13 @@ func ofGuest(m *api.GuestStatus) Guest {
 
 		Epoch: m.GetEpoch(), Reason: m.GetReason(), Ended: instant(m.GetEndedUnixNs()), DiskMissingBytes: m.GetDiskMissingBytes(),
 	}
+}
+
+func guestState(m *api.GuestStatus) string {
+	if m.GetState() == api.GuestState_GUEST_STATE_PAUSED && m.GetMemory().GetWaiting() {
+		return "waiting"
+	}
+	return word("GUEST_STATE_", m.GetState().String())
 }
 
 func ofNIC(m *api.NICStatus) NIC {
@@ -266,6 +275,9 @@ func writeGuests(w io.Writer, guests []Guest) error {
 // why returns why the guest has ended or is paused and, if known, when it ended. For other guests,
 // it says how much of their disks is missing.
 func (g Guest) why() string {
+	if g.Reason == "" && g.LazyMemory.MissingBytes > 0 {
+		return "lazy memory: " + render.Bytes(g.LazyMemory.MissingBytes) + " missing"
+	}
 	if g.Reason == "" && g.DiskMissingBytes > 0 {
 		return "lazy disks: " + render.Bytes(g.DiskMissingBytes) + " missing"
 	}

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -28,6 +29,10 @@ type Restart struct {
 	MemoryMissing    []string `json:"memory_missing"`    // the guest may not survive a reboot; each with the way out
 
 	Warnings []string `json:"warnings"` // problems that did not stop the restart
+
+	Steps      []Step      `json:"steps"`       // what RestartMS consists of, in order
+	ResidentMS float64     `json:"resident_ms"` // from the request until all memory was loaded; 0: that was not awaited
+	Loads      []GuestLoad `json:"loads"`
 }
 
 // Assignment says on which node a guest is restored.
@@ -55,6 +60,9 @@ func OfRestartReport(m *api.RestartReport) Restart {
 
 		FirmwareReplaced: list(m.GetFirmwareReplaced()), MemoryMissing: list(m.GetMemoryMissing()),
 		Warnings: list(m.GetWarnings()),
+
+		Steps: ofSteps(m.GetSteps()), ResidentMS: millis(m.GetResidentUs()),
+		Loads: collect(m.GetLoads(), ofGuestLoad, func(l GuestLoad) string { return l.Guest }),
 	}
 }
 
@@ -74,7 +82,7 @@ func (d Restart) WriteTable(w io.Writer) error {
 	if _, err := fmt.Fprintln(w, head); err != nil {
 		return err
 	}
-	if err := d.writeNotes(w, ""); err != nil {
+	if err := errors.Join(d.writeTimes(w), d.writeNotes(w, "")); err != nil {
 		return err
 	}
 	if len(d.Plan) == 0 {
@@ -84,7 +92,7 @@ func (d Restart) WriteTable(w io.Writer) error {
 	for _, a := range d.Plan {
 		rows.Add(a.Guest, a.Node, render.Bytes(a.MemoryBytes), a.VCPUs)
 	}
-	if err := section(w, rows); err != nil {
+	if err := errors.Join(section(w, rows), d.writeLoads(w)); err != nil {
 		return err
 	}
 	return writeDisks(w, d.Plan, func(a Assignment) (string, []GuestDisk) { return a.Guest, a.Disks })
