@@ -51,6 +51,9 @@ func (r *FaultyRepository) End() error { return errors.Join(r.fs.Unmount(), os.R
 // BytesRead returns how much has been read from the repository.
 func (r *FaultyRepository) BytesRead() int64 { return r.fs.Bytes(faultfs.Read) }
 
+// SlowReads limits how fast the repository is read.
+func (r *FaultyRepository) SlowReads(bytesPerSecond int64) { r.fs.SlowReads(bytesPerSecond) }
+
 // Hang makes every operation wait until heal is called, which never fails.
 func (r *FaultyRepository) Hang() (heal func() error) {
 	gone := make(chan struct{})

@@ -1,9 +1,12 @@
-// Command restart measures how soon a guest is back: the time from the command until its next line on the console.
+// Command restart measures how soon guests are back: the time from the command until their next line on the console.
+// It has four parts, each with its own rows:
 //
-// The guest's memory is almost full of incompressible data, and it rewrites 16 MiB of it at 20 MiB/s. Its checkpoint
-// and the image of a plain QEMU are on tmpfs. The peers are the start of a QEMU that loads nothing, a QEMU with
-// -incoming, and a plain copy of the image to another file. The experiment also times the first checkpoint after a
-// restart, and the same with --full.
+//	sizes    One guest whose memory is almost full of incompressible data, and that rewrites 16 MiB of it at 20 MiB/s.
+//	         Its checkpoint and the images of plain QEMUs are in the page cache. The peers are the start of a QEMU that
+//	         loads nothing, -incoming, -loadvm, mapped-ram of a newer QEMU, and a plain copy of the image.
+//	slow     The same with a repository and an image that deliver 100 MB/s.
+//	cluster  Five such guests of 256 MiB as a branch, and three of them rolled back in place.
+//	work     What a guest that rewrites 512 MiB as fast as it can gets done in the 30 s after the command.
 package main
 
 import (
@@ -13,8 +16,10 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
@@ -28,23 +33,32 @@ const leastMiB = 160
 func main() { os.Exit(result.Main(name, run)) }
 
 type options struct {
-	n                 int
-	sizesMiB          []int
-	json              bool
-	guestDir, scratch string
+	n                        int
+	sizesMiB                 []int
+	parts                    []string
+	work                     time.Duration
+	json                     bool
+	guestDir, scratch, newer string
+}
+
+var parts = map[string]func(context.Context, options, *document) error{
+	"sizes": measureSizes, "slow": measureSlow, "cluster": measureCluster, "work": measureWork,
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "restart a small guest once: shows that the experiment works, but measures little")
-	sizes := fs.String("memory", "512,2048", "`list` of the guest's sizes, in MiB")
-	fs.IntVar(&o.n, "n", 5, "number of measurements of each arm")
+	sizes := fs.String("memory", "512,4096", "`list` of the guest's sizes, in MiB; the part slow uses the first")
+	chosen := fs.String("parts", "sizes,slow,cluster,work", "`list` of the parts to run")
+	fs.IntVar(&o.n, "n", 3, "number of measurements of each arm; fast arms have three times as many")
+	fs.DurationVar(&o.work, "work", 30*time.Second, "`time` for which the part work counts")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
-	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
+	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for repositories and images")
+	fs.StringVar(&o.newer, "qemu-newer", "build/qemu-newer/"+result.QEMU, "`binary` with mapped-ram; empty: none")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
-			o.n, *sizes = 1, strconv.Itoa(leastMiB)
+			o.n, *sizes, *chosen, o.newer = 1, strconv.Itoa(leastMiB), "sizes", ""
 		}
 		for size := range strings.SplitSeq(*sizes, ",") {
 			mib, err := strconv.Atoi(size)
@@ -52,6 +66,10 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 				return fmt.Errorf("-memory %s: want numbers from %d on", *sizes, leastMiB)
 			}
 			o.sizesMiB = append(o.sizesMiB, mib)
+		}
+		o.parts = strings.Split(*chosen, ",")
+		if slices.ContainsFunc(o.parts, func(p string) bool { return parts[p] == nil }) {
+			return fmt.Errorf("-parts %s: want some of sizes, slow, cluster and work", *chosen)
 		}
 		if o.n < 1 {
 			return errors.New("-n must be at least 1")
@@ -61,18 +79,48 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	return o, err
 }
 
-// row holds the measurements with one size of the guest.
+// row holds the measurements of one arm.
 type row struct {
-	MemoryMiB  int           `json:"memory_mib"`
-	BareMS     result.Sample `json:"bare_ms"` // until the monitor of a QEMU answers
-	CopyMS     result.Sample `json:"copy_ms"`
-	IncomingMS result.Sample `json:"incoming_ms"`
-	RestartMS  result.Sample `json:"restart_ms"`
-	RollbackMS result.Sample `json:"rollback_ms"`
-	BranchMS   result.Sample `json:"branch_ms"`
-	// Until the first checkpoint of an incarnation is durable:
-	NextMS result.Sample `json:"next_ms"`
-	FullMS result.Sample `json:"full_ms"`
+	Part      string        `json:"part"`
+	MemoryMiB int           `json:"memory_mib"` // of each guest
+	Arm       string        `json:"arm"`
+	Unit      string        `json:"unit"`
+	Values    result.Sample `json:"values"`
+}
+
+// document collects the rows and goals.
+type document struct {
+	result.Document[row]
+	note func(string, ...any)
+}
+
+// series is the part of a document for one part and size.
+type series struct {
+	*document
+	part string
+	mib  int
+}
+
+func (s series) find(arm string) int {
+	return slices.IndexFunc(s.Rows, func(r row) bool { return r.Part == s.part && r.MemoryMiB == s.mib && r.Arm == arm })
+}
+
+func (s series) add(arm, unit string, value float64) {
+	if s.find(arm) < 0 {
+		s.Rows = append(s.Rows, row{Part: s.part, MemoryMiB: s.mib, Arm: arm, Unit: unit})
+	}
+	r := &s.Rows[s.find(arm)]
+	r.Values = append(r.Values, value)
+}
+
+func (s series) since(arm string, begun time.Time) {
+	s.add(arm, "ms", result.Milliseconds(time.Since(begun)))
+}
+
+func (s series) median(arm string) float64 { return s.Rows[s.find(arm)].Values.Median() }
+
+func (s series) atMost(what string, limit, got float64) {
+	s.Goals = append(s.Goals, result.AtMost(fmt.Sprintf("%s, %d MiB: %s", s.part, s.mib, what), limit, got))
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
@@ -80,31 +128,22 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	doc, err := labrun.Begin[row](ctx, name, o.guestDir, "cp", "cat")
-	if err != nil {
+	doc := &document{note: result.Notes(stderr)}
+	if doc.Document, err = labrun.Begin[row](ctx, name, o.guestDir, "cp", "cat", "qemu-img"); err != nil {
 		return err
 	}
-	for _, mib := range o.sizesMiB {
-		r, err := measure(ctx, o, mib, result.Notes(stderr))
-		if err != nil {
-			return fmt.Errorf("%d MiB: %w", mib, err)
+	for _, part := range o.parts {
+		if err := parts[part](ctx, o, doc); err != nil {
+			return fmt.Errorf("%s: %w", part, err)
 		}
-		doc.Rows = append(doc.Rows, r)
-		doc.Goals = append(doc.Goals,
-			result.AtMost(fmt.Sprintf("%d MiB: restart over plain copy", mib), 1.3, r.RestartMS.Median()/r.CopyMS.Median()))
 	}
 	return doc.Print(stdout, o.json, columns)
 }
 
 var columns = []result.Column[row]{
+	{Name: "PART", Cell: func(r row) string { return r.Part }},
 	{Name: "MiB", Cell: func(r row) string { return strconv.Itoa(r.MemoryMiB) }},
-	{Name: "BARE ms", Cell: func(r row) string { return r.BareMS.String() }},
-	{Name: "COPY ms", Cell: func(r row) string { return r.CopyMS.String() }},
-	{Name: "INCOMING ms", Cell: func(r row) string { return r.IncomingMS.String() }},
-	{Name: "RESTART ms", Cell: func(r row) string { return r.RestartMS.String() }},
-	{Name: "ROLLBACK ms", Cell: func(r row) string { return r.RollbackMS.String() }},
-	{Name: "BRANCH ms", Cell: func(r row) string { return r.BranchMS.String() }},
-	{Name: "NEXT CHECKPOINT ms", Cell: func(r row) string { return r.NextMS.String() }},
-	{Name: "WITH --full ms", Cell: func(r row) string { return r.FullMS.String() }},
-	{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.RestartMS)) }},
+	{Name: "ARM", Cell: func(r row) string { return r.Arm }},
+	{Name: "VALUE", Cell: func(r row) string { return r.Values.String() + " " + r.Unit }},
+	{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.Values)) }},
 }

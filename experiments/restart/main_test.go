@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 
 	"fermata/experiments/result/resulttest"
@@ -11,7 +12,9 @@ import (
 func TestRun_Quick(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t))
-	if len(doc.Rows) != 1 || len(doc.Rows[0].IncomingMS) != 1 || len(doc.Rows[0].BranchMS) != 1 {
-		t.Errorf("rows %+v, want one with one measurement of each arm", doc.Rows)
+	for _, arm := range []string{armIncoming, armLoadVM, armEager, armLazy, armRollback, armNext} {
+		if !slices.ContainsFunc(doc.Rows, func(r row) bool { return r.Arm == arm && len(r.Values) > 0 }) {
+			t.Errorf("rows %+v have no measurement of %s", doc.Rows, arm)
+		}
 	}
 }

@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
-	"fermata/experiments/peer"
-	"fermata/experiments/result"
 	"fermata/protocol/wait"
 	"fermata/vmm/qemu"
 )
@@ -21,162 +17,149 @@ import (
 const (
 	// lineBudget bounds the time until a guest reports, which includes its boot and the filling of its memory.
 	lineBudget = 5 * time.Minute
+
 	branchName = "twig"
 )
 
-// rig has the same guest twice: as a checkpoint in a lab with one node, and as the image of a plain QEMU.
+// rig is a lab with one node.
 type rig struct {
-	lab        *labrun.Scratch
-	checkpoint string
-	peer       peer.Config
-	image      string
+	*labrun.Scratch
+	guestDir string
 }
 
-func measure(ctx context.Context, o options, mib int, note func(string, ...any)) (r row, err error) {
-	x := &rig{}
-	if x.lab, err = labrun.NewScratch(ctx, o.scratch, name, 1); err != nil {
-		return r, err
-	}
-	defer func() { err = errors.Join(err, x.lab.End()) }()
-	note("%d MiB: filling the memory of the guests", mib)
-	if err := x.prepare(ctx, o.guestDir, mib); err != nil {
-		return r, err
-	}
-	r.MemoryMiB = mib
-	for i := range o.n {
-		note("%d MiB: round %d of %d", mib, i+1, o.n)
-		if err := x.round(ctx, &r); err != nil {
-			return r, err
-		}
-	}
-	return r, nil
-}
-
-func (x *rig) prepare(ctx context.Context, guestDir string, mib int) error {
-	app := guests.Cluster{Count: 1, Work: guests.RunDirty, Tick: time.Minute, Writer: guests.Writer{
-		MiB: 16, Rate: 20, BallastMiB: (mib - leastMiB + 16) * 95 / 100, Every: 10 * time.Millisecond,
-	}}
-	spec, err := labrun.Spec(name, guestDir, mib, app)
-	if err != nil {
-		return err
-	}
-	if err := x.lab.Bring(ctx, name, spec); err != nil {
-		return err
-	}
-	x.image = filepath.Join(x.lab.Dir, "peer", "image")
-	x.peer = peer.Config{
-		Program: result.QEMU, Dir: x.lab.Dir, MemoryMiB: mib, RAM: peer.SharedRAM, Cmdline: app.Cmdline(1),
-	}
-	x.peer.Kernel, x.peer.Initrd = guests.ImageFiles(guestDir)
-	err = withPeer(ctx, x.peer, func(p *peer.Guest) error {
-		if err := awaitLine(ctx, p.Console); err != nil {
-			return err
-		}
-		_, err := p.StopAndCopy(ctx, x.image)
-		return err
+// withRig calls use with a new lab. args are further arguments of fermata lab.
+func withRig(ctx context.Context, o options, use func(rig) error, args ...string) error {
+	lab, err := labrun.NewScratchOf(ctx, o.scratch, name, 1, func(l *labrun.Lab) {
+		l.Args = append(append(l.Args, "--node-memory", "16384"), args...)
 	})
 	if err != nil {
 		return err
 	}
-	if err := awaitLine(ctx, x.console(name)); err != nil {
-		return err
-	}
-	var taken struct{ ID string }
-	if err := x.lab.Command(ctx, io.Discard, &taken, "checkpoint", name, "-o", "json"); err != nil {
-		return err
-	}
-	x.checkpoint = taken.ID
-	return x.fermata(ctx, "cluster", "stop", name)
+	return errors.Join(use(rig{lab, o.guestDir}), lab.End())
 }
 
-// round adds one measurement to each arm. Only one guest runs at a time.
-func (x *rig) round(ctx context.Context, r *row) error {
-	do := func(args ...string) func() error { return func() error { return x.fermata(ctx, args...) } }
-	back := func(cluster string, args ...string) func() error {
-		return func() error {
-			if err := x.fermata(ctx, args...); err != nil {
-				return err
-			}
-			return awaitLine(ctx, x.console(cluster))
+// filled returns guests whose memory is almost full.
+func filled(count, mib int) guests.Cluster {
+	return guests.Cluster{Count: count, Work: guests.RunDirty, Tick: time.Minute, Writer: guests.Writer{
+		MiB: 16, Rate: 20, BallastMiB: (mib - leastMiB + 16) * 95 / 100, Every: 10 * time.Millisecond,
+	}}
+}
+
+// prepare boots a cluster, calls meanwhile, takes a checkpoint, stops the cluster, and returns the checkpoint.
+func (x rig) prepare(
+	ctx context.Context, cluster string, mib int, app guests.Cluster, meanwhile func() error,
+) (string, error) {
+	spec, err := labrun.Spec(cluster, x.guestDir, mib, app)
+	if err != nil {
+		return "", err
+	}
+	if err := x.Bring(ctx, cluster, spec); err != nil {
+		return "", err
+	}
+	if meanwhile != nil {
+		if err := meanwhile(); err != nil {
+			return "", err
 		}
 	}
-	for _, step := range []func() error{
-		func() error { return x.peers(ctx, r) },
-		timed(&r.RestartMS, back(name, "restart", name, "--from", x.checkpoint)),
-		timed(&r.NextMS, do("checkpoint", name)),
-		timed(&r.RollbackMS, back(name, "rollback", name, "--from", x.checkpoint)),
-		timed(&r.FullMS, do("checkpoint", name, "--full")),
-		do("cluster", "stop", name),
-		timed(&r.BranchMS, back(branchName, "branch", x.checkpoint, "--as", branchName)),
-		do("cluster", "stop", branchName),
-	} {
-		if err := step(); err != nil {
+	if err := x.awaitLines(ctx, cluster, app.Count); err != nil {
+		return "", err
+	}
+	var taken struct{ ID string }
+	if err := x.Command(ctx, io.Discard, &taken, "checkpoint", cluster, "-o", "json"); err != nil {
+		return "", err
+	}
+	return taken.ID, x.fermata(ctx, "cluster", "stop", cluster)
+}
+
+func (x rig) fermata(ctx context.Context, args ...string) error {
+	return x.Command(ctx, io.Discard, nil, args...)
+}
+
+// step is a step of a measurement.
+type step func(context.Context) error
+
+func inOrder(ctx context.Context, steps ...step) error {
+	for _, s := range steps {
+		if err := s(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// peers adds one measurement to each arm without Fermata.
-func (x *rig) peers(ctx context.Context, r *row) error {
-	cfg, begun := x.peer, time.Now()
-	cfg.Devices = []string{"-S", "-incoming", "defer"}
-	err := withPeer(ctx, cfg, func(*peer.Guest) error {
-		add(&r.BareMS, begun)
-		return nil
-	})
-	if err != nil {
-		return err
+func (x rig) do(args ...string) step {
+	return func(ctx context.Context) error { return x.fermata(ctx, args...) }
+}
+
+func (s series) timed(arm string, f step) step {
+	return func(ctx context.Context) error {
+		defer s.since(arm, time.Now())
+		return f(ctx)
 	}
-	cfg.Devices, begun = []string{"-incoming", "exec:cat '" + x.image + "'"}, time.Now()
-	err = withPeer(ctx, cfg, func(p *peer.Guest) error {
-		if err := p.ContinueLoaded(ctx); err != nil {
+}
+
+// back returns a command that restores count guests of a cluster in one way. It ends when all have reported.
+func (x rig) back(cluster string, count int, way string, args ...string) step {
+	return func(ctx context.Context) error {
+		type report struct {
+			Loads []struct{ Guest, Way, Reason string }
+		}
+		var out struct {
+			report
+			Branches []struct{ Restart report }
+		}
+		if err := x.Command(ctx, io.Discard, &out, append(args, "-o", "json")...); err != nil {
 			return err
 		}
-		err := awaitLine(ctx, p.Console)
-		add(&r.IncomingMS, begun)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	copied := x.image + ".copy"
-	if err := timed(&r.CopyMS, exec.CommandContext(ctx, "cp", "--reflink=never", x.image, copied).Run)(); err != nil {
-		return fmt.Errorf("copy the image: %w", err)
-	}
-	return os.Remove(copied)
-}
-
-// withPeer calls use with a QEMU that has a new directory below that of cfg.
-func withPeer(ctx context.Context, cfg peer.Config, use func(*peer.Guest) error) (err error) {
-	if cfg.Dir, err = os.MkdirTemp(cfg.Dir, "qemu"); err != nil {
-		return err
-	}
-	p, err := peer.Start(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	return errors.Join(use(p), p.End())
-}
-
-func add(s *result.Sample, begun time.Time) { *s = append(*s, result.Milliseconds(time.Since(begun))) }
-
-// timed returns a function that calls f, and adds its time to s.
-func timed(s *result.Sample, f func() error) func() error {
-	return func() error {
-		defer add(s, time.Now())
-		return f()
+		for _, b := range out.Branches {
+			out.Loads = append(out.Loads, b.Restart.Loads...)
+		}
+		for _, load := range out.Loads {
+			if load.Way != way {
+				return fmt.Errorf("guest %s was restored %s (%s), want %s", load.Guest, load.Way, load.Reason, way)
+			}
+		}
+		return x.awaitLines(ctx, cluster, count)
 	}
 }
 
-func (x *rig) fermata(ctx context.Context, args ...string) error {
-	return x.lab.Command(ctx, io.Discard, nil, args...)
+func (x rig) guestsDir() string { return filepath.Join(x.Dir, "nodes", "n1", "state", "guests") }
+
+func (x rig) guestDirOf(cluster string, i int) string {
+	return filepath.Join(x.guestsDir(), cluster+"."+guests.Name(i))
 }
 
-// console returns the path of the guest's console, which is empty at the beginning of each incarnation.
-func (x *rig) console(cluster string) string {
-	return qemu.OutputPaths(filepath.Join(x.lab.Dir, "nodes", "n1", "state", "guests", cluster+"."+guests.Name(1)))[0]
+// console returns the path of a guest's console, which is empty at the beginning of each incarnation.
+func (x rig) console(cluster string, i int) string {
+	return qemu.OutputPaths(x.guestDirOf(cluster, i))[0]
 }
+
+func (x rig) awaitLines(ctx context.Context, cluster string, count int) error {
+	for i := 1; i <= count; i++ {
+		if err := awaitLine(ctx, x.console(cluster, i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// arrived returns when no memory is missing on the node. It calls look meanwhile, unless that is nil.
+func (x rig) arrived(look func()) step {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, lineBudget)
+		defer cancel()
+		return wait.Until(ctx, 20*time.Millisecond, func() (bool, error) {
+			if look != nil {
+				look()
+			}
+			jobs, err := filepath.Glob(filepath.Join(x.guestsDir(), "*", "memory-*"))
+			return len(jobs) == 0, err
+		})
+	}
+}
+
+// pause lets the guests work for a while.
+func pause(d time.Duration) step { return func(ctx context.Context) error { return wait.For(ctx, d) } }
 
 // awaitLine returns when a guest has reported that its memory is intact.
 func awaitLine(ctx context.Context, console string) error {
