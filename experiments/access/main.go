@@ -37,7 +37,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.BoolVar(&o.quick, "quick", false, "use one guest, once: shows that the experiment works, but measures little")
 	fs.IntVar(&o.n, "n", 3, "number of measurements of each kind")
 	fs.IntVar(&o.guests, "guests", 8, "number of guests that run the command")
-	fs.IntVar(&o.fileMiB, "file", 16, "size of the file, in `MiB`")
+	fs.IntVar(&o.fileMiB, "file", 8, "size of the file, in `MiB`")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' images")
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
 	o.json, err = result.ParseFlags(fs, args, func() error {

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
 
@@ -86,6 +87,8 @@ func (p *plainGuests) start(diskOptions string, more ...string) (io.Writer, erro
 	}, more)
 	cmd := exec.Command(line[0], line[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stderr = p.dir, append(os.Environ(), "TMPDIR="+p.dir), os.Stderr
+	// Like those of Fermata, because the scheduler may share processors by sessions (autogroup in sched(7)).
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	monitor, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
