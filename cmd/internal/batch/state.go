@@ -19,10 +19,11 @@ func (r *runner) allocationFile() string { return filepath.Join(r.stateDir(), "a
 // nodes, but the machines in a checkpoint cannot change.
 func (r *runner) firstAllocation() spec.Allocation {
 	var first spec.Allocation
-	if data, err := os.ReadFile(r.allocationFile()); err == nil && !r.request.Fresh && json.Unmarshal(data, &first) == nil {
+	data, err := os.ReadFile(r.allocationFile())
+	if err == nil && !r.request.Fresh && json.Unmarshal(data, &first) == nil {
 		return first
 	}
-	data, err := json.Marshal(r.allocation)
+	data, err = json.Marshal(r.allocation)
 	if err == nil {
 		err = errors.Join(os.MkdirAll(r.stateDir(), 0o700), os.WriteFile(r.allocationFile(), data, 0o600))
 	}

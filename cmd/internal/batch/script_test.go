@@ -1,0 +1,61 @@
+package batch
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/app"
+	"fermata/coordinator/spec"
+)
+
+func TestScript_Arguments(t *testing.T) {
+	const guest = "name: x\nnetworks: [{name: lan, gateway: true}]\n" +
+		"defaults: {memory: 16MiB, kernel: /k, nics: [{network: lan}]}\nguests: "
+	const two = "[{name: a, cloud_init: true, vcpus: 2}, {name: appliance}]"
+	for _, c := range []struct{ line, guests, want string }{
+		{"c.yaml --env A=1 --env B -- hostname --in -f", two, "[hostname --in -f] [A=1 B=b] [{a 2}]"},
+		{"c.yaml --", two, "COMMAND is missing"},
+		{"c.yaml --in data", two, "--in needs a COMMAND"},
+		{"c.yaml ./solve.sh", two, "unexpected argument"},
+		{"c.yaml --env 1=2 -- true", two, "want NAME"},
+		{"c.yaml -- ./absent.sh", two, "no such file"},
+		{"c.yaml -- true", "[{name: a}]", "cannot log in to guest a"},
+	} {
+		r := runner{env: &app.Env{Getenv: strings.ToLower}}
+		r.request.SpecYaml = []byte(guest + c.guests)
+		command := &cobra.Command{
+			Args: r.script.takeArguments, SilenceErrors: true, SilenceUsage: true,
+			RunE: func(*cobra.Command, []string) error { return r.prepareScript() },
+		}
+		r.addFlags(command)
+		command.SetArgs(strings.Fields(c.line))
+		err := command.Execute()
+		if got := fmt.Sprint(r.script.Command, r.script.Env, r.script.Guests, err); !strings.Contains(got, c.want) {
+			t.Errorf("%s: %s, want %q", c.line, got, c.want)
+		}
+	}
+}
+
+func TestFirstAllocation_OutlastsLargerNodes(t *testing.T) {
+	t.Chdir(t.TempDir())
+	r := runner{env: &app.Env{Stderr: io.Discard}}
+	r.request.Key = "sim"
+	for i, attempt := range []struct {
+		fresh      bool
+		cpus, want uint32
+	}{{true, 8, 8}, {false, 64, 8}, {true, 16, 16}} {
+		r.request.Fresh, r.allocation = attempt.fresh, spec.Allocation{CPUs: attempt.cpus}
+		if got := r.firstAllocation().CPUs; got != attempt.want {
+			t.Errorf("attempt %d has %d processors, want %d", i+1, got, attempt.want)
+		}
+	}
+	r.forgetState(true)
+	if left, err := os.ReadDir("."); len(left) > 0 || err != nil {
+		t.Errorf("the job has left %v, %v", left, err)
+	}
+}
