@@ -46,8 +46,8 @@ func demo(t *trial, guestDir string, out io.Writer) {
 	t.must(err)
 	t.must(os.WriteFile(filepath.Join(home, "jacobi"), program, 0o755))
 	t.must(os.WriteFile(filepath.Join(home, "solve.sh"), []byte(script), 0o755))
-	j := t.sbatch(site.Alice, "--nodes=2", "--mem=1200M", "--time=30",
-		t.Sample("slurm/job.sh"), t.Sample("slurm/mpi.yaml"), "--margin=20s", "--boot-time=20m",
+	j := t.sbatch(site.Alice, "--nodes=2", "--mem=1200M", "--time=60",
+		t.Sample("slurm/job.sh"), t.Sample("slurm/mpi.yaml"), "--margin=40s", "--boot-time=20m",
 		"--dir", "/shared", "--in", "jacobi", "--", "./solve.sh")
 	say("Alice has submitted this script as job %s, for two guests from a cloud image:\n%s", j.id, script)
 	shown := 0
@@ -68,19 +68,20 @@ func demo(t *trial, guestDir string, out io.Writer) {
 			}
 		}
 	}
-	until("MPI-START", 1)
-	say("The program runs. To save us the wait, the administrator shortens the time limit to a minute.")
-	t.admin("scontrol", "update", "JobId="+j.id, "EndTime=now+45")
-	t.admin("scancel", "--batch", "--signal=CONT", j.id) // the job then asks for its end at once
-	until("fermata: requeueing", 1)
-	t.await("the job to wait", func() bool { return j.field("State") == "PENDING" })
-	t.admin("scontrol", "update", "JobId="+j.id, "TimeLimit=1")
-	until("fermata: restarted", 2)
+	for range 2 {
+		until("MPI-ITER", 1)
+		say("The program runs. To save us the wait, the administrator shortens the time limit.")
+		t.admin("scontrol", "update", "JobId="+j.id, "EndTime=now+60")
+		t.admin("scancel", "--batch", "--signal=CONT", j.id) // the job then asks for its end at once
+		until("fermata: requeueing", 1)
+		t.await("the job to wait", func() bool { return j.field("State") == "PENDING" })
+		t.admin("scontrol", "update", "JobId="+j.id, "TimeLimit=60")
+		until("fermata: restarted", 1)
+	}
 	until("MPI-ITER", 1)
 	node := j.nodes()[0]
 	say("The program has run through two time limits. Now node %s dies, with the job, an agent and a guest.", node)
 	t.must(t.KillNode(t.ctx, node))
-	t.admin("scontrol", "update", "JobId="+j.id, "TimeLimit=60") // enough for the rest
 	until("fermata: restarted", 1)
 	say("Slurm has requeued the job, and it goes on at nodes %s.", strings.Join(j.nodes(), " and "))
 	t.must(t.Reboot(t.ctx, node))
