@@ -88,11 +88,13 @@ func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, er
 // QEMUs.
 func (r *restart) place(s *spec.Spec, job *api.Job) (assign.Layout, error) {
 	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
-	if r.stays && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
+	if r.stays && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
 		here := assign.Wishes{On: map[string]string{}, Job: job}
-		for _, g := range r.up.Seen.Guests(r.cluster) {
-			if g.GetState() == api.GuestState_GUEST_STATE_RUNNING {
-				here.On[g.GetName()] = g.GetNode()
+		for _, v := range r.up.Seen {
+			for _, g := range (inventory.Nodes{v}).Guests(r.cluster) {
+				if g.GetState() == api.GuestState_GUEST_STATE_RUNNING && v.Place().LoadsLazily {
+					here.On[g.GetName()] = v.Info.GetName()
+				}
 			}
 		}
 		if len(here.On) == len(s.Guests) {
