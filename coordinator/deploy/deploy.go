@@ -218,7 +218,7 @@ func (d *Deployer) createOn(ctx context.Context, inc Incarnation, p Part, peers 
 		if load := u.GetLoad(); load != nil {
 			made.Loads = append(made.Loads, &api.GuestLoad{
 				Guest: spec.GetName(), Way: text.Clip(load.GetWay(), maxLoadText), Reason: text.Clip(load.GetReason(), maxLoadText),
-				PutBackBytes: load.GetPutBackBytes(),
+				PutBackBytes: load.GetPutBackBytes(), Memory: load.GetMemory(),
 			})
 		}
 		if u.GetFirmwareReplaced() != "" || u.GetMemoryMissing() != "" {

@@ -161,13 +161,18 @@ func tryLazyMemory(n *single, spec *api.GuestSpec, way string) {
 	n.access(unix.ProcessVMReadv, at, model) // the firmware has left a little
 	write(0, 6<<20)
 	write(9<<20+page, page) // alone among zeros; the last 8 MiB are only zeros
-	first := capture("of a new guest", live())
+	first, firstModel := capture("of a new guest", live()), bytes.Clone(model)
 
 	n.rig.destroy()
 	n.restoreAs(way, spec, first)
 	write(3<<20+5, 10)
 	write(9<<20+3*page, 10)
 	write(15<<20, 10)
+	copy(model, firstModel)
+	n.restoreAs(api.WayInPlace, spec, first) // while memory arrives
+	write(3<<20+2*page, 10)
+	write(9<<20+5*page, 10)
+	write(16<<20, 10)
 	second, secondModel := capture("while memory arrives", live()), bytes.Clone(model)
 	if n.missing() == 0 || !second.Reports[0].BuiltOnRestore {
 		t.Errorf("%d bytes are missing after the checkpoint %v", n.missing(), second.Reports[0])

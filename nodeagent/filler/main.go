@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime"
 	"slices"
 	"syscall"
 	"time"
@@ -26,6 +27,8 @@ import (
 const (
 	// scanEvery is the interval at which the process looks at its jobs while no agent calls.
 	scanEvery = time.Second
+	// spareProcessors keep faults from waiting for the background in the Go scheduler; see uffd.FD.Serve.
+	spareProcessors = 4
 	// maxSettings limits the memory for a call, bytes.
 	maxSettings = 64 << 10
 )
@@ -50,6 +53,7 @@ type server struct {
 // may be left. Main ignores the signals that end an agent.
 func Main(ctx context.Context, guestsDir string) error {
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	runtime.GOMAXPROCS(runtime.NumCPU() + spareProcessors)
 	// The descriptor is never closed, so the lock lasts as long as any thread of the process.
 	path := beside(guestsDir, lockName)
 	lock, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o600)

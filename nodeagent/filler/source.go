@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"runtime"
 	"slices"
 	"sort"
 	"sync"
@@ -195,7 +196,7 @@ func (l *library) reader(ctx context.Context, packs []string) (*repository.Reade
 	if s == nil {
 		return nil, errors.New("the agent has not opened the repository yet")
 	}
-	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1} // package lazyfile repeats what has failed
+	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1, Workers: runtime.NumCPU()} // package lazyfile repeats what has failed
 	if s.Key != "" {
 		key, err := seal.ParseKey([]byte(s.Key))
 		if err != nil {

@@ -27,7 +27,7 @@ func (b *builder) placeFiles(ctx context.Context) error {
 		target := filepath.Join(g.Dir, f.name)
 		switch obj := storage.Find(b.image, storage.KindBootFile, f.name); {
 		case obj != nil:
-			if err := b.readFile(ctx, obj, target); err != nil {
+			if err := b.restoreBootFile(ctx, obj, target); err != nil {
 				return err
 			}
 		case b.image == nil && f.source != "":
@@ -47,6 +47,23 @@ func (b *builder) placeFiles(ctx context.Context) error {
 		*f.path = target
 	}
 	return nil
+}
+
+// restoreBootFile is readFile through the node's cache. A job leaves nothing on its nodes, so it does without. So does an
+// eager restart, which verifies all that it needs from the repository.
+func (b *builder) restoreBootFile(ctx context.Context, obj *api.ImageObject, path string) error {
+	k := b.keeper
+	ref, err := storage.RefOf(obj)
+	if err != nil || b.guest.Spec.Job != nil || !b.lazyMemory() {
+		return b.readFile(ctx, obj, path)
+	}
+	if k.bootFiles.link(k.Host.StateDir, ref, path) {
+		return nil
+	}
+	if err = b.readFile(ctx, obj, path); err == nil {
+		k.bootFiles.add(k.Host.StateDir, ref, path)
+	}
+	return err
 }
 
 // readFile restores one object into a new file.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/member"
@@ -33,7 +34,7 @@ type keptGuest struct {
 func (k *Keeper) survey(
 	ctx context.Context, g *guest.Guest, known rewind.Known, spec *api.GuestSpec, source rewind.Source,
 ) (*keptGuest, error) {
-	if err := k.keepable(ctx, g, spec, source.Image); err != nil {
+	if err := k.keepable(ctx, g, spec, source); err != nil {
 		return nil, err
 	}
 	devices := storage.Find(source.Image, storage.KindDevices, storage.KindDevices)
@@ -55,15 +56,18 @@ func (k *Keeper) survey(
 }
 
 // keepable returns why the QEMU of a guest cannot run an image, or nil.
-func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSpec, image *api.GuestImage) error {
+func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSpec, source rewind.Source) error {
+	image := source.Image
 	arrival, problem := k.Lazy.Memory(g)
 	switch last := g.Image.Load(); {
 	case g.Adopted(), image.GetPoweredOff(), storage.Find(image, storage.KindDevices, storage.KindDevices) == nil:
 		return errors.New("it is adopted, or had powered off")
 	case len(wire.FabricCards(spec)) != len(spec.Nics):
 		return errors.New("it has a card on a bridge")
-	case problem != "" || arrival.GetMissingBytes() > 0 || k.Lazy.Status(g).MissingBytes > 0:
-		return errors.New("its memory or its disks are still arriving")
+	case k.Lazy.Status(g).MissingBytes > 0:
+		return errors.New("its disks are still arriving")
+	case problem != "" || arrival.GetMissingBytes() > 0 && !arrivesFrom(g, source.Packs):
+		return errors.New("its memory is still arriving from another checkpoint, or does not arrive")
 	case !sameMachine(g.Spec, spec):
 		return errors.New("its specification differs from that of the checkpoint")
 	case last == nil || !sameFiles(last, image):
@@ -86,6 +90,12 @@ func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSp
 		return errors.New("its vmgenid differs from that of the checkpoint")
 	}
 	return saved.Compatible(is)
+}
+
+// arrivesFrom reports whether the lazy memory of a guest comes from these packs. The next incarnation holds no others.
+func arrivesFrom(g *guest.Guest, packs []string) bool {
+	_, job, err := filler.MemoryJobOf(g.Dir)
+	return err == nil && (job.Memory == nil || slices.Equal(job.Packs, packs))
 }
 
 // sameMachine reports whether two specifications of a guest ask for the same QEMU.
@@ -280,6 +290,9 @@ func (b *builder) putBack(ctx context.Context) error {
 		return err
 	}
 	g.Load.PutBackBytes = uint64(put)
+	if arrival, _ := k.Lazy.Memory(g); arrival.GetMissingBytes() > 0 {
+		g.Load.Memory = arrival
+	}
 	// As in a new QEMU, the console has only what this incarnation prints.
 	if err := errors.Join(wire.DropFrames(g, true), os.Truncate(g.Machine.ConsolePath(), 0)); err != nil {
 		return err

@@ -48,6 +48,7 @@ type Keeper struct {
 	unidentified chan *guest.Guest // guests whose base images Identify still has to read
 
 	rewinding rewind.Cache
+	bootFiles bootCache
 
 	sharing sync.Mutex // held while the files of shared memory are created or linked
 	room    sync.Mutex // serialises reservations of memory; taken before the locks of Host

@@ -45,32 +45,41 @@ func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
 }
 
 // load loads n units from p on, unless they have arrived. It returns the size of their data.
+//
+// Preconditions: ready is closed.
 func (s *Server) load(ctx context.Context, p place, n int) (loaded int64, err error) {
 	b := &s.blocks[p.block]
 	flags := make([]byte, n)
 	if _, err := b.record.ReadAt(flags, int64(p.unit)); err != nil {
 		return 0, err
 	}
-	if first := bytes.IndexByte(flags, 0); first >= 0 {
-		part := extent.Extent{Off: b.unit(p.unit + first).Off}
-		part.Len = b.unit(p.unit+bytes.LastIndexByte(flags, 0)).End() - part.Off
-		buffer := buffers.Get().(*[pieceBytes]byte)
-		defer buffers.Put(buffer)
-		data, err := s.read(ctx, b.Block, part, buffer[:part.Len])
-		if err != nil {
-			return 0, err
-		}
-		select {
-		case <-s.ready:
-		case <-ctx.Done():
-			return 0, context.Cause(ctx)
-		}
-		if loaded, err = s.install(p.block, part.Off, data); err != nil {
-			return 0, err
-		}
-		if _, err := b.record.WriteAt(bytes.Repeat([]byte{1}, n), int64(p.unit)); err != nil {
-			return 0, err
-		}
+	first := bytes.IndexByte(flags, 0)
+	if first < 0 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.account.arrive(p, n, 0)
+		return 0, nil
+	}
+	part := extent.Extent{Off: b.unit(p.unit + first).Off}
+	part.Len = b.unit(p.unit+bytes.LastIndexByte(flags, 0)).End() - part.Off
+	buffer := buffers.Get().(*[pieceBytes]byte)
+	defer buffers.Put(buffer)
+	data, err := s.read(ctx, b.Block, part, buffer[:part.Len])
+	if err != nil {
+		return 0, err
+	}
+	return s.put(p, n, part.Off, data)
+}
+
+// put makes n units from p on arrive. data has all that they lack, from the offset off on.
+//
+// Preconditions: ready is closed.
+func (s *Server) put(p place, n int, off int64, data []byte) (loaded int64, err error) {
+	if loaded, err = s.install(p.block, off, data); err != nil {
+		return 0, err
+	}
+	if _, err := s.blocks[p.block].record.WriteAt(bytes.Repeat([]byte{1}, n), int64(p.unit)); err != nil {
+		return 0, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

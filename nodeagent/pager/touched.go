@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // A guest touches much the same memory after each restart, so a Server loads that first (Ustiugov et al.,
@@ -20,8 +18,8 @@ const (
 	touchedWithin = 5 * time.Second
 	// maxTouched limits the list to 64 MiB of small pages.
 	maxTouched = 256
-	// touchedAtOnce is how many units of the list are read at a time, and wait in memory until QEMU has started.
-	touchedAtOnce = 48
+	// aheadBytes is how much of the list is read while QEMU starts, and waits in memory until then.
+	aheadBytes = 16 << 20
 	// maxLists is how many lists a node keeps.
 	maxLists = 1024
 )
@@ -40,17 +38,49 @@ func (s *Server) readTouched() (list []place) {
 	return list
 }
 
+// loadTouched loads the units of a list. What fails is tried again with the rest.
 func (s *Server) loadTouched(ctx context.Context, list []place) {
-	var g errgroup.Group
-	g.SetLimit(touchedAtOnce)
-	// The tree is needed for the first fault in any case.
-	for _, p := range slices.Concat([]place{{}}, list) {
-		g.Go(func() error {
-			_, err := s.load(ctx, p, 1)
-			return err
-		})
+	ahead := s.readAhead(ctx, slices.Concat([]place{{}}, list)) // the first fault needs the tree in any case
+	select {
+	case <-s.ready:
+	case <-ctx.Done():
+		return
 	}
-	_ = g.Wait() // what has failed is tried again with the rest
+	for _, u := range ahead {
+		_, _ = s.put(u.place, 1, s.blocks[u.block].unit(u.unit).Off, u.data)
+	}
+	for _, p := range list {
+		s.source.Pace(ctx, 0, func() { _, _ = s.load(ctx, p, 1) })
+	}
+}
+
+// readUnit is a unit with its content.
+type readUnit struct {
+	place
+	data []byte
+}
+
+// readAhead reads units until QEMU has started, with one processor.
+func (s *Server) readAhead(ctx context.Context, list []place) (ahead []readUnit) {
+	var size int64
+	for _, p := range list {
+		select {
+		case <-s.ready:
+			return ahead
+		default:
+		}
+		if s.arrived(p) { // for another guest with the same base
+			continue
+		}
+		b := s.blocks[p.block].Block
+		part := b.unit(p.unit)
+		data, err := s.read(ctx, b, part, make([]byte, part.Len))
+		if size += part.Len; err != nil || size > aheadBytes {
+			break
+		}
+		ahead = append(ahead, readUnit{p, data})
+	}
+	return ahead
 }
 
 // writeTouched stores a list. If that is too long, the oldest units go; those that are still needed return by a fault.

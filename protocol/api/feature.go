@@ -37,4 +37,6 @@ const (
 )
 
 // IsLazy reports whether the guest ran before its memory was there.
-func (l *GuestLoad) IsLazy() bool { return l.GetWay() == WayLazy || l.GetWay() == WayShared }
+func (l *GuestLoad) IsLazy() bool {
+	return l.GetWay() == WayLazy || l.GetWay() == WayShared || l.GetMemory().GetMissingBytes() > 0
+}

@@ -1244,7 +1244,7 @@ type GuestLoad struct {
 	Way           string                 `protobuf:"bytes,2,opt,name=way,proto3" json:"way,omitempty"`                                          // eager, lazy, shared (lazy, and copy-on-write) or in-place
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`                                    // why no faster way was possible
 	PutBackBytes  uint64                 `protobuf:"varint,4,opt,name=put_back_bytes,json=putBackBytes,proto3" json:"put_back_bytes,omitempty"` // in place: memory and disks that had changed
-	Memory        *MemoryArrival         `protobuf:"bytes,5,opt,name=memory,proto3" json:"memory,omitempty"`                                    // lazy or shared; only in a RestartReport with resident_us
+	Memory        *MemoryArrival         `protobuf:"bytes,5,opt,name=memory,proto3" json:"memory,omitempty"`                                    // once it has arrived; in place, also if it was still arriving
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
