@@ -128,9 +128,15 @@ func TestStorage_HangHoldsNoTurn(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	req := b.createRequest("d", 3, &api.GuestSpec{Name: "g1", MemoryBytes: 64 << 20})
 	req.Images, req.Packs = image.Guests, image.Packs
+	kernel := req.Images[0].Objects[0] // the first that Create reads
+	kernel.Kind, kernel.Name = "boot-file", "kernel"
 	ended := make(chan error, 1)
 	go func() { ended <- b.agent.keeper.Create(ctx, req, nil) }()
-	<-b.disk.asked
+	select {
+	case <-b.disk.asked:
+	case err := <-ended:
+		t.Fatalf("create has not used the repository: %v", err)
+	}
 	cancel()
 	if err := <-ended; err == nil {
 		t.Error("guests were restored although the repository hung")
