@@ -215,8 +215,11 @@ func split(list string) []string {
 
 // progress returns a function that reports a long copy now and then.
 func (r *run) progress(where string) func(done, total int64) {
-	said := time.Now()
+	var said time.Time
 	return func(done, total int64) {
+		if said.IsZero() {
+			said = time.Now()
+		}
 		if time.Since(said) > reportEvery {
 			said = time.Now()
 			r.Notice("copying %s: %d of %d MiB", where, done>>20, total>>20)
