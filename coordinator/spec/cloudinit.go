@@ -31,7 +31,9 @@ const (
 var userForm = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
 
 // userDataKinds are the first lines by which cloud-init recognises user data ("User data formats" in its manual).
-var userDataKinds = []string{"#cloud-config", "#!", "#include", "#cloud-boothook", "#part-handler", "## template: jinja"}
+var userDataKinds = []string{
+	"#cloud-config", "#!", "#include", "#cloud-boothook", "#part-handler", "## template: jinja",
+}
 
 // decodeCloudInit reads a mapping, or a boolean that stands for the defaults or for no seed.
 func decodeCloudInit(at place) *CloudInit {
