@@ -54,7 +54,7 @@ has done so in the last ten minutes. If a check fails, the guests keep running.
 Where it can, it then keeps their QEMU processes, and puts back only what has
 changed. With --lazy, it reads only that for these guests.
 
-For --from, --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
+For the other flags, see "fermata restart --help".`,
 		Example: `  fermata rollback demo
   fermata rollback demo --from 7 --dry-run`,
 	}, true)
