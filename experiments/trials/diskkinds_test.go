@@ -225,7 +225,7 @@ func TestDisks_Kinds(t *testing.T) {
 		r.io("cd", "read -P 0xba 0 1M")
 	}
 	back()
-	r.reads(3*320, "since the cluster was restarted")
+	r.reads(448+512, "") // the clusters that raw and chain have gained stay theirs after a rollback in place
 	r.checkpoint("--mode", "stop")
 	back()
 }

@@ -102,6 +102,7 @@ func (r *lazyRig) raise(command ...string) {
 // meet connects to a guest that was just created.
 func (r *lazyRig) meet() {
 	r.Helper()
+	hangUp(r.guest)
 	g, err := r.DiskGuest(r.Context(), r.cluster)
 	r.check(err)
 	r.Cleanup(func() { g.Close() })

@@ -88,10 +88,18 @@ func (r *scribeRig) boot(pauseBudget string) {
 func (r *scribeRig) raise(args ...string) {
 	r.Helper()
 	r.check(r.Command(r.Context(), io.Discard, nil, args...))
+	hangUp(r.guest)
 	g, err := r.DiskGuest(r.Context(), r.cluster)
 	r.check(err)
 	r.Cleanup(func() { g.Close() })
 	r.guest, r.qemu = g, r.guestPID()
+}
+
+// hangUp ends the connection to a guest, if there is one. QEMU serves one at a time, and a rollback may keep it.
+func hangUp(g labrun.DiskGuest) {
+	if g.Shell != nil {
+		_ = g.Close() // it may be closed already
+	}
 }
 
 // try runs a command in the guest, and returns all errors that the guest has found so far.
