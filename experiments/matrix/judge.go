@@ -62,7 +62,7 @@ func (b *rig) judge(ctx context.Context, t trial, longestSilence func() time.Dur
 			r.find("budget", fmt.Errorf("a guest was silent for %.1f s", r.SilenceS))
 		}
 	}
-	kept := after.State == "running" && slices.Equal(after.machines, t.before.machines)
+	kept := after.State == "running" && after.keeps(t.before)
 	restarted := after.State == "running" && t.command.name != "start" && !kept
 	switch {
 	case kept && len(after.checkpoints) > 0 && slices.Equal(after.checkpoints, t.before.checkpoints):
@@ -94,7 +94,7 @@ func (b *rig) restart(ctx context.Context) error {
 // status, or if the guests are worse off than the fault explains.
 func outcome(t trial, status int, after state) (string, error) {
 	const running, stopped = "running", "stopped"
-	kept := slices.Equal(after.machines, t.before.machines)
+	kept := after.keeps(t.before)
 	var ok bool
 	switch t.command.name {
 	case "checkpoint":

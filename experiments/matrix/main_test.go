@@ -24,9 +24,11 @@ func TestRun_Quick(t *testing.T) {
 }
 
 func TestOutcome_FindsEachDefect(t *testing.T) {
-	before := state{State: "running", machines: []int{1}, checkpoints: []string{"c@1"}}
+	before := state{State: "running", Guests: []guestState{{Epoch: 1}}, machines: []int{1}, checkpoints: []string{"c@1"}}
 	committed, replaced := before, before
 	committed.checkpoints, replaced.machines = []string{"c@1", "c@2"}, []int{2}
+	rewound := before
+	rewound.Guests = []guestState{{Epoch: 2}}
 	stopped := state{State: "stopped", checkpoints: before.checkpoints}
 	const aborted = 11
 	for _, tc := range []struct {
@@ -43,6 +45,7 @@ func TestOutcome_FindsEachDefect(t *testing.T) {
 		{"checkpoint", aborted, false, replaced, false},
 		{"checkpoint", aborted, true, stopped, false},
 		{"rollback", 0, false, before, false},
+		{"rollback", 0, false, rewound, true},
 		{"rollback", aborted, true, stopped, false},
 		{"restart", 0, false, stopped, false},
 		{"stop", 0, false, before, false},

@@ -18,15 +18,24 @@ import (
 // state is what Fermata shows about the cluster, and what exists.
 type state struct {
 	State, Reason string
-	Guests        []struct {
-		State, Node string
-		PID         int
-	}
-	Leftovers []struct{} // guests of an earlier incarnation
-	Recovery  struct{ Phase string }
+	Guests        []guestState
+	Leftovers     []struct{} // guests of an earlier incarnation
+	Recovery      struct{ Phase string }
 
 	checkpoints []string // oldest first
 	machines    []int    // process IDs of all QEMUs
+}
+
+type guestState struct {
+	State, Node string
+	PID         int
+	Epoch       uint64
+}
+
+// keeps reports whether the guests are still those of before. A rollback may put new ones into the same processes.
+func (s state) keeps(before state) bool {
+	return slices.Equal(s.machines, before.machines) &&
+		slices.EqualFunc(s.Guests, before.Guests, func(a, b guestState) bool { return a.Epoch == b.Epoch })
 }
 
 // running returns the process IDs of the guests that are shown as running, sorted.

@@ -189,7 +189,7 @@ func twoUsers(t *trial) {
 	thief.ends("FAILED", -1)
 	t.require(strings.Contains(thief.output(), "permission denied"), "bob's guest was not denied a file of alice")
 
-	t.run("n1", alice.user, as(alice, "rollback", hers)...) // so that the agent writes the guests' memory
+	t.run("n1", alice.user, as(alice, "rollback", "--eager", hers)...) // so that the agent writes the guests' memory
 	for _, g := range t.show(hers).Guests {
 		t.require(strings.Contains(readProc(g.PID, "status"), fmt.Sprintf("Uid:\t%[1]d\t%[1]d\t%[1]d", site.UIDs[site.Alice])), "guest %s is not alice's", g.Name)
 		t.require(!t.HasCgroups() || chargedMiB(g.PID, alice.id) > 20, "job %s is not charged for the memory of guest %s", alice.id, g.Name)

@@ -31,7 +31,7 @@ func TestFinishedGuests_WithALazyDisk(t *testing.T) {
 	r.check(mon.Execute(r.Context(), "human-monitor-command", map[string]string{"command-line": line}, nil))
 	r.check(mon.Close())
 	r.checkpoint()
-	r.must(nil, "rollback", r.cluster, "--lazy-disks")
+	r.must(nil, "rollback", r.cluster, "--eager", "--lazy-disks")
 	r.powerOff(socket, "info status")
 
 	path := filepath.Join(r.TempDir(), "disk")

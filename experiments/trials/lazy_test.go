@@ -374,7 +374,7 @@ func TestLazyDisks(t *testing.T) {
 	r.check(os.Rename(r.outside, r.outside+".moved"))
 
 	r.Log("the checkpoint is deleted while it is being restored")
-	r.raise("rollback")
+	r.raise("rollback", "--eager")
 	r.images("remove", "os")
 	r.must(nil, "checkpoints", "delete", first.ID)
 	r.do("dd if=/dev/vdd iflag=direct bs=4k skip=1 count=1 | grep -q lazylazy")
@@ -426,7 +426,7 @@ func TestLazyDisks(t *testing.T) {
 	for _, mode := range []string{"stop", "auto"} {
 		r.Log("a checkpoint of lazy disks in mode", mode)
 		last = r.checkpoint("--mode", mode).ID
-		r.raise("rollback")
+		r.raise("rollback", "--eager")
 		r.probe("vdc")()
 	}
 	hold := slices.Max(r.files(r.repository, "claims/"+r.cluster+"/*"))

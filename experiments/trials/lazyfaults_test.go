@@ -67,7 +67,7 @@ func (r *lazyRig) faultAt(step failpoint.Point, f lazyFault) {
 		r.rollBackDuring(strike)
 		r.readOverlays()
 	} else {
-		r.raise("rollback")
+		r.raise("rollback", "--eager")
 		r.readOverlays()
 		strike()
 	}
@@ -84,7 +84,9 @@ func (r *lazyRig) faultAt(step failpoint.Point, f lazyFault) {
 // rollBackDuring runs a rollback beside a fault, which it must survive.
 func (r *lazyRig) rollBackDuring(strike func()) {
 	ended := make(chan error, 1)
-	go func() { ended <- r.Command(r.Context(), io.Discard, nil, "rollback", r.cluster, "--lazy-disks") }()
+	go func() {
+		ended <- r.Command(r.Context(), io.Discard, nil, "rollback", r.cluster, "--eager", "--lazy-disks")
+	}()
 	strike()
 	r.check(<-ended)
 	r.meet()

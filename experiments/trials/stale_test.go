@@ -72,7 +72,7 @@ func TestStaleBlocks_InALinuxGuest(t *testing.T) {
 
 	placeFile(t, filepath.Join(t.TempDir(), "copy.raw"), original, time.Now())
 	check := func() { r.sh(sums + "touch /stop && wait $job") }
-	r.raise("rollback", r.cluster, "--from", first.ID, "--lazy-disks")
+	r.raise("rollback", r.cluster, "--from", first.ID, "--eager", "--lazy-disks")
 	third := r.checkpoint("--mode", "live") // on the copy
 	check()
 	for _, id := range []string{second.ID, third.ID} {
