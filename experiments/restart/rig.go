@@ -106,13 +106,13 @@ func (x rig) back(cluster string, count int, way string, args ...string) step {
 		}
 		var out struct {
 			report
-			Branches []struct{ Restart report }
+			Branches []report
 		}
 		if err := x.Command(ctx, io.Discard, &out, append(args, "-o", "json")...); err != nil {
 			return err
 		}
 		for _, b := range out.Branches {
-			out.Loads = append(out.Loads, b.Restart.Loads...)
+			out.Loads = append(out.Loads, b.Loads...)
 		}
 		for _, load := range out.Loads {
 			if load.Way != way {

@@ -99,7 +99,7 @@ func TestBranch_SharesMemoryWithItsSibling(t *testing.T) {
 		r.wantWay(restart, api.WayShared)
 		branch := *r.rig
 		branch.cluster = fmt.Sprint("twig-", i+1)
-		last = restoreRig{&branch}
+		last = restoreRig{rig: &branch}
 		last.exchanging(stepBudget)
 		machine := last.machine("g1")
 		generations[machine.Fingerprint.GenerationID] = true

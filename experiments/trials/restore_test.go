@@ -25,11 +25,14 @@ import (
 
 // restoreRig has two guests on two nodes that exchange datagrams, and check their memory and their disks. They have
 // enough data for lazy memory.
-type restoreRig struct{ *rig }
+type restoreRig struct {
+	*rig
+	images map[string]map[string][]byte // memory by checkpoint and guest; see memoryIn
+}
 
 func newRestoreRig(t *testing.T, args ...string) restoreRig {
 	mustrun.Need(t, mustrun.UFFD)
-	r := restoreRig{newRig(t, 2, args...)}
+	r := restoreRig{newRig(t, 2, args...), map[string]map[string][]byte{}}
 	r.withFailpoints()
 	r.app, r.memory = recordingDisk(), "192MiB"
 	r.app.Count, r.app.Work, r.app.Writer.BallastMiB = 2, guests.RunDirty|guests.RunCanary, 32
@@ -47,7 +50,7 @@ func (r restoreRig) part(name string, f func(restoreRig)) {
 	if !r.Run(name, func(t *testing.T) {
 		sub := *r.rig
 		sub.T = t
-		f(restoreRig{&sub})
+		f(restoreRig{&sub, r.images})
 	}) {
 		r.FailNow()
 	}
@@ -86,7 +89,7 @@ func (r restoreRig) wantWay(report restored, way string) {
 }
 
 // restoreExactly is restore from a checkpoint, and compares all memory with that before the guests run. An eager
-// restart writes exactly these bytes. As a control, it then leaves one page out, which the comparison must find.
+// restart writes exactly these bytes. As a control, it leaves one page out, which the comparison must find.
 func (r restoreRig) restoreExactly(way, command, from string, flags ...string) {
 	r.Helper()
 	held := func(node string) string { return filepath.Join(r.Dir, "held-"+node) }
@@ -99,12 +102,7 @@ func (r restoreRig) restoreExactly(way, command, from string, flags ...string) {
 		args := append([]string{command, r.cluster, "--from", from, "-o", "json"}, flags...)
 		ended <- r.Command(r.Context(), io.Discard, &report, args...)
 	}()
-	images := map[string][]byte{}
-	r.eachImage(from, func(guest string, kind manifest.Kind, data []byte) {
-		if kind == manifest.KindMemory {
-			images[guest] = data
-		}
-	})
+	images := r.memoryIn(from)
 	for _, node := range []string{"n1", "n2"} {
 		waittest.Until(r, stepBudget, "the agents to wait before the release", func() bool {
 			_, err := os.Stat(held(node))
@@ -116,13 +114,15 @@ func (r restoreRig) restoreExactly(way, command, from string, flags ...string) {
 	}
 	for guest, want := range images {
 		m := r.memoryOf(guest)
-		if wrong := m.differing(want); len(wrong) > 0 {
-			r.Errorf("guest %s: %d pages differ from %s, the first at %#x", guest, len(wrong), from, wrong[0])
-		}
 		at := bytes.IndexFunc(want[len(want)/2:], func(b rune) bool { return b != 0 })&^(pageSize-1) + len(want)/2
+		page := make([]byte, pageSize)
+		m.transfer(unix.ProcessVMReadv, at, page)
+		if !bytes.Equal(page, want[at:][:pageSize]) {
+			r.Errorf("guest %s: the page at %#x differs from %s", guest, at, from)
+		}
 		m.write(at, make([]byte, pageSize))
 		if wrong := m.differing(want); len(wrong) != 1 || wrong[0] != at {
-			r.Errorf("control: without the page at %#x, the pages at %#x differ", at, wrong)
+			r.Errorf("guest %s: the pages at %#x differ from %s, want only the control at %#x", guest, wrong, from, at)
 		}
 		m.write(at, want[at:][:pageSize])
 	}
@@ -132,6 +132,23 @@ func (r restoreRig) restoreExactly(way, command, from string, flags ...string) {
 	}
 	r.check(<-ended)
 	r.wantWay(report, way)
+}
+
+// memoryIn returns the memory of each guest in a checkpoint. It keeps that of a few checkpoints.
+func (r restoreRig) memoryIn(checkpoint string) map[string][]byte {
+	r.Helper()
+	if r.images[checkpoint] == nil {
+		if len(r.images) == 3 {
+			clear(r.images)
+		}
+		r.images[checkpoint] = map[string][]byte{}
+		r.eachImage(checkpoint, func(guest string, kind manifest.Kind, data []byte) {
+			if kind == manifest.KindMemory {
+				r.images[checkpoint][guest] = data
+			}
+		})
+	}
+	return r.images[checkpoint]
 }
 
 const pageSize = 4096
@@ -183,10 +200,12 @@ func (m guestMemory) write(off int, p []byte) { m.transfer(unix.ProcessVMWritev,
 
 // differing returns the offsets of the pages that differ from want.
 func (m guestMemory) differing(want []byte) (offsets []int) {
-	have := make([]byte, len(want))
-	m.transfer(unix.ProcessVMReadv, 0, have)
+	have := make([]byte, 1<<20) // the memory is a multiple of that
 	for off := 0; off < len(want); off += pageSize {
-		if !bytes.Equal(have[off:][:pageSize], want[off:][:pageSize]) {
+		if off%len(have) == 0 {
+			m.transfer(unix.ProcessVMReadv, off, have)
+		}
+		if !bytes.Equal(have[off%len(have):][:pageSize], want[off:][:pageSize]) {
 			offsets = append(offsets, off)
 		}
 	}

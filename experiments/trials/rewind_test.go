@@ -32,8 +32,8 @@ func TestRewind(t *testing.T) {
 	r.part("jumps", func(r restoreRig) {
 		for i := range *rewinds {
 			from := checkpoints[i%2]
-			if i >= 4 {
-				from = checkpoints[rand.N(len(checkpoints))]
+			if i >= 4 { // the first or one of the two newest
+				from = checkpoints[(len(checkpoints)-rand.N(3))%len(checkpoints)]
 			}
 			r.Logf("rollback %d, to %s", i+1, from)
 			r.restoreExactly(inPlace, "rollback", from)
