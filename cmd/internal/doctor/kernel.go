@@ -79,17 +79,26 @@ func pidfdGetfd() finding {
 
 // networkNamespaces checks whether this process can create a network namespace.
 func networkNamespaces() finding {
-	made := make(chan error, 1)
-	go func() {
-		// The thread of a goroutine that returns while locked to it is ended, so no
-		// other code runs in the new namespace.
-		runtime.LockOSThread()
-		made <- unix.Unshare(unix.CLONE_NEWNET)
-	}()
-	if err := <-made; err != nil {
+	if err := tryUnshare(); err != nil {
 		return warn("run as root with CONFIG_NET_NS: labs of several nodes on one machine need it", "unshare: %v", err)
 	}
 	return ok("can be created")
+}
+
+// tryUnshare creates a network namespace on a thread that then ends, as that of a locked goroutine does. The main
+// thread would live on, and /proc/net shows its namespace.
+func tryUnshare() error {
+	made := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() != unix.Getpid() {
+			made <- unix.Unshare(unix.CLONE_NEWNET)
+			return
+		}
+		defer runtime.UnlockOSThread()
+		made <- tryUnshare()
+	}()
+	return <-made
 }
 
 // clockSource checks that the host's clock is fast to read, because Fermata uses it to
