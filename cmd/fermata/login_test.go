@@ -266,8 +266,8 @@ func accepted(t *testing.T, l net.Listener) *net.TCPConn {
 
 func TestConsole_AttachPassesKeysUntilTheDetachKey(t *testing.T) {
 	s, guests := operatortest.WithGuests(t)
-	var l net.Listener
-	l, guests.ConsolePort = listening(t)
+	l, port := listening(t)
+	guests.ConsolePort.Store(int64(port))
 	cmd := asProcess(t, s, "cluster", "console", "demo", "a", "--attach")
 	user, tty := onTerminal(t, cmd)
 	console := accepted(t, l)

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -27,7 +28,7 @@ type Guests struct {
 	// Dir has a home for each guest, and the files host_key and authorized_keys, which tests may change.
 	Dir string
 	// ConsolePort is the port that plays the console.
-	ConsolePort int
+	ConsolePort atomic.Int64
 
 	sshds sync.WaitGroup
 
@@ -91,7 +92,7 @@ func (s *Server) Attach(stream attach.Stream) error {
 	g.mu.Unlock()
 	first, port := &api.AttachReply{Keys: g.Keys.Marshal()}, int(target.GetPort())
 	if target.GetConsole() {
-		port = g.ConsolePort
+		port = int(g.ConsolePort.Load())
 	}
 	var conn net.Conn
 	switch {
