@@ -50,8 +50,9 @@ type Reader struct {
 	nodeCache cache[nodeKey, []object.ID] // for opened images
 
 	mu    sync.Mutex
-	runs  [][]pack.Run              // guarded by mu; by ordinal of the pack in Index
-	files map[uint32]*basefile.File // guarded by mu; of reference packs, by ordinal
+	runs  map[pack.ID][]pack.Run     // guarded by mu
+	files map[pack.ID]*basefile.File // guarded by mu; of reference packs
+	added uint32                     // guarded by mu; the highest ordinal of a pack in Index, plus one
 
 	loading *semaphore.Weighted                      // of weight 1; held while trailers are read again
 	moved   map[pack.ID]map[object.ID]index.Location // guarded by loading; see movedTo
@@ -103,7 +104,7 @@ func newReader(store *packstore.Store, ids []pack.ID, want func(pack.ID, *pack.O
 	slices.SortFunc(ids, func(a, b pack.ID) int { return bytes.Compare(a[:], b[:]) })
 	ids = slices.Compact(ids)
 	rd := &Reader{store: store, Packs: ids, want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
-		files:   map[uint32]*basefile.File{},
+		runs: map[pack.ID][]pack.Run{}, files: map[pack.ID]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
 	rd.runCache.limit, rd.nodeCache.limit = cachedRuns, cachedNodes
 	return rd
@@ -144,28 +145,29 @@ func (rd *Reader) noteFailed(failed map[pack.ID]error) {
 // add makes the runs of a pack readable, and its objects known. It returns the ordinal of the
 // pack. Adding a pack again, because several packs have moved to it, changes nothing.
 func (rd *Reader) add(id pack.ID, ref *pack.Reference, runs []pack.Run, objects []pack.Object) uint32 {
+	rd.mu.Lock()
+	rd.runs[id] = runs // first, because others may read an object as soon as the index has it
+	if ref != nil {
+		file := ref.File // a copy, which does not keep the pages of ref in memory
+		rd.files[id] = &file
+	}
+	rd.mu.Unlock()
 	if ref != nil {
 		rd.Index.PutLast(id)
 	}
 	ordinal := rd.Index.Add(id, objects)
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
-	for len(rd.runs) <= int(ordinal) {
-		rd.runs = append(rd.runs, nil)
-	}
-	rd.runs[ordinal] = runs
-	if ref != nil {
-		file := ref.File // a copy, which does not keep the pages of ref in memory
-		rd.files[ordinal] = &file
-	}
+	rd.added = max(rd.added, ordinal+1)
 	return ordinal
 }
 
 // runsOf returns the runs of a pack.
 func (rd *Reader) runsOf(ordinal uint32) []pack.Run {
+	id := rd.Index.PackID(ordinal)
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
-	return rd.runs[ordinal]
+	return rd.runs[id]
 }
 
 // RawBytes returns the uncompressed size of a pack.
@@ -187,7 +189,7 @@ func (rd *Reader) wanted(id pack.ID, objects []pack.Object) []pack.Object {
 // Ordinals returns the ordinals of the packs that were read, in the order of the packs' IDs.
 func (rd *Reader) Ordinals() []uint32 {
 	rd.mu.Lock()
-	all := make([]uint32, len(rd.runs))
+	all := make([]uint32, rd.added)
 	rd.mu.Unlock()
 	for i := range all {
 		all[i] = uint32(i)

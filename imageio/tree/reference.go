@@ -16,9 +16,10 @@ import (
 
 // FileOf returns the base image that a reference pack describes, or nil for any other pack.
 func (rd *Reader) FileOf(ordinal uint32) *basefile.File {
+	id := rd.Index.PackID(ordinal)
 	rd.mu.Lock()
 	defer rd.mu.Unlock()
-	return rd.files[ordinal]
+	return rd.files[id]
 }
 
 // referredRun is like run, for pages in a base image.
