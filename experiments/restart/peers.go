@@ -30,7 +30,7 @@ type peers struct {
 	dir   string // of the images
 }
 
-func (p peers) stream() string { return filepath.Join(p.dir, "stream") }
+func (p peers) stream() string { return filepath.Join(p.dir, "stream", "image") }
 func (p peers) mapped() string { return filepath.Join(p.dir, "mapped") }
 func (p peers) drive() []string {
 	return []string{"-drive", "if=none,format=qcow2,file=" + filepath.Join(p.dir, "state.qcow2")}
