@@ -63,19 +63,13 @@ var tables = map[string]table{
 			{"lazy, MiB", median("lazy.read_mib")},
 			{"eager, MiB", median("eager.read_mib")},
 		}},
-	"restart": {result: "restart", command: "restart", by: []string{"memory_mib"}, columns: []column{
-		{"MiB", label("memory_mib")},
-		{"plain copy", spread("copy_ms")},
-		{"-incoming", spread("incoming_ms")},
-		{"restart", spread("restart_ms")},
-		{"rollback", spread("rollback_ms")},
-		{"branch", median("branch_ms")},
-	}},
-	"restartnext": {result: "restart", command: "restart", by: []string{"memory_mib"}, columns: []column{
-		{"MiB", label("memory_mib")},
-		{"incremental", spread("next_ms")},
-		{"with `--full`", spread("full_ms")},
-	}},
+	"restart": {result: "restart", command: "restart -parts sizes -memory 512,2048 -n 2", by: []string{"arm"},
+		columns: []column{
+			{"arm", label("arm")},
+			{"unit", label("unit")},
+			{"512 MiB", only("memory_mib=512", spread("values"))},
+			{"2 GiB", only("memory_mib=2048", spread("values"))},
+		}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
 		{"64 B: frames/ms", only("frame_bytes=64", medianIn(1000, "frames_per_s"))},
