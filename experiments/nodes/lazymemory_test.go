@@ -10,10 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fermata/imageio/repository"
 	"fermata/imageio/vfs/mounttest"
 	"fermata/nodeagent"
-	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
@@ -62,12 +60,7 @@ func (s *single) restoreAs(way string, spec *api.GuestSpec, from *api.NodeImage)
 
 func (s *single) allMemoryOf(image *api.NodeImage) []byte {
 	s.t.Helper()
-	repo, err := repository.Open(s.t.Context(), repository.Config{Dir: s.rig.repo})
-	need(s.t, err)
-	reader, err := repo.NewReader(s.t.Context(), image.Packs)
-	need(s.t, err)
-	ref, err := storage.RefOf(storage.Find(image.Guests[0], storage.KindMemory, "ram0"))
-	need(s.t, err)
+	reader, ref := s.openMemory(image)
 	memory, err := reader.ReadBytes(s.t.Context(), ref, ref.Size)
 	need(s.t, err)
 	return memory

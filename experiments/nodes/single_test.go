@@ -93,8 +93,8 @@ func (s *single) checkpoint(req *api.PrepareRoundRequest) *api.NodeImage {
 	return image
 }
 
-// memoryOf returns the beginning of the guest's memory in an image.
-func (s *single) memoryOf(image *api.NodeImage) []byte {
+// openMemory returns the guest's memory in an image, and a reader for it.
+func (s *single) openMemory(image *api.NodeImage) (*repository.Reader, repository.Ref) {
 	s.t.Helper()
 	repo, err := repository.Open(s.t.Context(), repository.Config{Dir: s.rig.repo})
 	need(s.t, err)
@@ -102,6 +102,13 @@ func (s *single) memoryOf(image *api.NodeImage) []byte {
 	need(s.t, err)
 	ref, err := storage.RefOf(storage.Find(image.Guests[0], storage.KindMemory, "ram0"))
 	need(s.t, err)
+	return reader, ref
+}
+
+// memoryOf returns the beginning of the guest's memory in an image.
+func (s *single) memoryOf(image *api.NodeImage) []byte {
+	s.t.Helper()
+	reader, ref := s.openMemory(image)
 	memory, err := reader.ReadHead(s.t.Context(), ref, vmmtest.ProgramMemory)
 	need(s.t, err)
 	return memory
