@@ -75,8 +75,7 @@ func (s *stranger) boot(extra ...string) {
 	})
 }
 
-// kill ends QEMU and removes its socket, so that awaitSocket waits for the socket of the
-// QEMU that replaces it.
+// kill ends QEMU and removes its socket.
 func (s *stranger) kill() {
 	s.r.Helper()
 	if err := unix.Kill(s.pid, unix.SIGKILL); err != nil {
@@ -91,7 +90,7 @@ func (s *stranger) kill() {
 func (s *stranger) awaitSocket() {
 	s.r.Helper()
 	err := labrun.Poll(s.r.Context(), stepBudget, "guest "+s.name+" to listen", func() (bool, error) {
-		return vmmtest.Listens(s.socket)
+		return vmmtest.ProcessListens(s.pid, s.socket)
 	})
 	if err != nil {
 		s.r.Fatal(err)
@@ -524,7 +523,6 @@ func (v *libvirt) create(qemuArgs ...string) *stranger {
 		args = append(args, "--paused")
 	}
 	v.virsh(args...)
-	s.awaitSocket()
 	b, err := os.ReadFile(filepath.Join(v.dir, "run", "libvirt", "qemu", "run", s.name+".pid"))
 	if err != nil {
 		v.r.Fatal(err)
@@ -532,5 +530,6 @@ func (v *libvirt) create(qemuArgs ...string) *stranger {
 	if s.pid, err = strconv.Atoi(strings.TrimSpace(string(b))); err != nil {
 		v.r.Fatal(err)
 	}
+	s.awaitSocket()
 	return s
 }

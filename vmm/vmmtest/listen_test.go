@@ -1,6 +1,7 @@
 package vmmtest_test
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -30,6 +31,11 @@ func TestListens(t *testing.T) {
 		t.Fatal(err)
 	}
 	want("listening", true)
+	for pid, want := range map[int]bool{os.Getpid(): true, os.Getppid(): false} {
+		if got, err := vmmtest.ProcessListens(pid, path); got != want || err != nil {
+			t.Errorf("ProcessListens(%d) returned %t, %v, want %t", pid, got, err, want)
+		}
+	}
 	if err := unix.Close(fd); err != nil {
 		t.Fatal(err)
 	}
