@@ -230,6 +230,12 @@ type Churn struct {
 	P99   Seconds // latency of a request
 }
 
+// Flow is one measurement of a TCP connection from guest 1 to guest 2.
+type Flow struct {
+	BytesPerS float64
+	RoundTrip Seconds // mean
+}
+
 // decoders holds the function that decodes the body of each known kind of line.
 var decoders = map[string]func(*values) any{
 	"READY": func(v *values) any {
@@ -310,6 +316,9 @@ var decoders = map[string]func(*values) any{
 	},
 	"TALLY-BAD": func(v *values) any {
 		return TallyBad{What: v.text("what"), Host: v.text("host"), Want: v.count("want"), Got: v.text("got")}
+	},
+	"FLOW": func(v *values) any {
+		return Flow{BytesPerS: v.number("rate"), RoundTrip: v.seconds("round-trip")}
 	},
 	"CHURN": func(v *values) any { return Churn{Bytes: v.count("bytes"), P99: v.seconds("p99")} },
 	"DIRTY-BAD": func(v *values) any {

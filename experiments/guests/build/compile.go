@@ -31,6 +31,7 @@ var compiled = []program{
 	{name: "dirty", sources: []string{"dirty.c", "pattern.c", "records.c", "line.c"}},
 	{name: "scribe", sources: []string{"scribe.c", "pattern.c", "line.c"}},
 	{name: "churn", sources: []string{"churn.c", "line.c"}},
+	{name: "flow", sources: []string{"flow.c", "line.c"}},
 	{name: "tally", sources: []string{"tally.c", "resp.c", "line.c"}},
 	{name: "jacobi", sources: []string{"jacobi.c", "line.c"}, mpi: true},
 }
