@@ -1701,6 +1701,7 @@ type ScheduleStatus struct {
 	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                         // automatic checkpoints that have failed in a row since the newest checkpoint
 	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the latest automatic checkpoint failed or was missed; empty: neither
 	BoundMs       uint64                 `protobuf:"varint,8,opt,name=bound_ms,json=boundMs,proto3" json:"bound_ms,omitempty"`            // time until the next checkpoint is durable that is rarely exceeded, by the cost model
+	LostMs        uint64                 `protobuf:"varint,9,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`               // work that a checkpoint takes from the guest that loses most, on average; 0: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1787,6 +1788,13 @@ func (x *ScheduleStatus) GetReason() string {
 func (x *ScheduleStatus) GetBoundMs() uint64 {
 	if x != nil {
 		return x.BoundMs
+	}
+	return 0
+}
+
+func (x *ScheduleStatus) GetLostMs() uint64 {
+	if x != nil {
+		return x.LostMs
 	}
 	return 0
 }
@@ -5222,7 +5230,7 @@ type GuestReport struct {
 	ArmUs              uint64 `protobuf:"varint,19,opt,name=arm_us,json=armUs,proto3" json:"arm_us,omitempty"`                                            // live: protecting memory, before the pause
 	WriteFaults        uint64 `protobuf:"varint,20,opt,name=write_faults,json=writeFaults,proto3" json:"write_faults,omitempty"`                          // live: writes of the guest to memory that was not read yet
 	LongestWaitUs      uint64 `protobuf:"varint,21,opt,name=longest_wait_us,json=longestWaitUs,proto3" json:"longest_wait_us,omitempty"`                  // live: longest time that such a write had to wait
-	CopiedInPauseBytes uint64 `protobuf:"varint,22,opt,name=copied_in_pause_bytes,json=copiedInPauseBytes,proto3" json:"copied_in_pause_bytes,omitempty"` // live: memory written just before the pause and copied during it
+	CopiedInPauseBytes uint64 `protobuf:"varint,22,opt,name=copied_in_pause_bytes,json=copiedInPauseBytes,proto3" json:"copied_in_pause_bytes,omitempty"` // live: memory that was copied during the pause, because the guest kept writing to it
 	PeakBufferBytes    uint64 `protobuf:"varint,23,opt,name=peak_buffer_bytes,json=peakBufferBytes,proto3" json:"peak_buffer_bytes,omitempty"`            // live: largest amount of old contents kept for overwritten pages
 	TakenBytes         uint64 `protobuf:"varint,24,opt,name=taken_bytes,json=takenBytes,proto3" json:"taken_bytes,omitempty"`                             // live: memory that had to be read
 	FramesDiscarded    uint64 `protobuf:"varint,25,opt,name=frames_discarded,json=framesDiscarded,proto3" json:"frames_discarded,omitempty"`              // frames in flight that discard_channels left out
@@ -5256,8 +5264,12 @@ type GuestReport struct {
 	Disks             []*DiskReport `protobuf:"bytes,39,rep,name=disks,proto3" json:"disks,omitempty"`
 	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"`             // a failure of its hooks that did not abort the checkpoint
 	BuiltOnRestore    bool          `protobuf:"varint,41,opt,name=built_on_restore,json=builtOnRestore,proto3" json:"built_on_restore,omitempty"` // only the memory that was written since the guest's restore was read
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// lost_us estimates the time that the checkpoint has taken from each of the guest's processors: the pause, waiting
+	// for write faults, and waiting for processors of the node. 0: not estimated.
+	LostUs        uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
+	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"` // part of lost_us: waiting for write faults
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GuestReport) Reset() {
@@ -5575,6 +5587,20 @@ func (x *GuestReport) GetBuiltOnRestore() bool {
 		return x.BuiltOnRestore
 	}
 	return false
+}
+
+func (x *GuestReport) GetLostUs() uint64 {
+	if x != nil {
+		return x.LostUs
+	}
+	return 0
+}
+
+func (x *GuestReport) GetFaultWaitUs() uint64 {
+	if x != nil {
+		return x.FaultWaitUs
+	}
+	return 0
 }
 
 // DiskReport describes a disk in a checkpoint.
@@ -8926,9 +8952,12 @@ type PrepareRoundRequest struct {
 	// each followed by a zero byte.
 	MembersSha256 []byte `protobuf:"bytes,10,opt,name=members_sha256,json=membersSha256,proto3" json:"members_sha256,omitempty"`
 	// leaves_out says that the peers that nodes does not name are lost, and that all their guests have powered off.
-	LeavesOut     bool `protobuf:"varint,11,opt,name=leaves_out,json=leavesOut,proto3" json:"leaves_out,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LeavesOut bool `protobuf:"varint,11,opt,name=leaves_out,json=leavesOut,proto3" json:"leaves_out,omitempty"`
+	// report_after_ms asks for an answer after this time even if the guests are not ready yet; see preparing. 0: never.
+	ReportAfterMs  uint64 `protobuf:"varint,20,opt,name=report_after_ms,json=reportAfterMs,proto3" json:"report_after_ms,omitempty"`
+	GuestTimeoutMs uint64 `protobuf:"varint,21,opt,name=guest_timeout_ms,json=guestTimeoutMs,proto3" json:"guest_timeout_ms,omitempty"` // see the specification's key; mode auto keeps its pause far below it; 0: none
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PrepareRoundRequest) Reset() {
@@ -9038,8 +9067,25 @@ func (x *PrepareRoundRequest) GetLeavesOut() bool {
 	return false
 }
 
+func (x *PrepareRoundRequest) GetReportAfterMs() uint64 {
+	if x != nil {
+		return x.ReportAfterMs
+	}
+	return 0
+}
+
+func (x *PrepareRoundRequest) GetGuestTimeoutMs() uint64 {
+	if x != nil {
+		return x.GuestTimeoutMs
+	}
+	return 0
+}
+
 type PrepareRoundReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Preparing     bool                   `protobuf:"varint,10,opt,name=preparing,proto3" json:"preparing,omitempty"`                  // the guests are not ready yet, and the caller has to repeat the call
+	DoneBytes     uint64                 `protobuf:"varint,11,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"` // while preparing: memory that has been write-protected or checked
+	TotalBytes    uint64                 `protobuf:"varint,12,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9072,6 +9118,27 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *PrepareRoundReply) GetPreparing() bool {
+	if x != nil {
+		return x.Preparing
+	}
+	return false
+}
+
+func (x *PrepareRoundReply) GetDoneBytes() uint64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *PrepareRoundReply) GetTotalBytes() uint64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
 }
 
 type CutRoundRequest struct {
@@ -9796,7 +9863,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06hourly\x18\x02 \x01(\rR\x06hourly\x12\x14\n" +
 	"\x05daily\x18\x03 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x04 \x01(\rR\x06weekly\x12\x1a\n" +
-	"\blabelled\x18\x05 \x01(\bR\blabelled\"\x99\x02\n" +
+	"\blabelled\x18\x05 \x01(\bR\blabelled\"\xb2\x02\n" +
 	"\x0eScheduleStatus\x12:\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x04R\n" +
@@ -9808,7 +9875,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\acost_ms\x18\x05 \x01(\x04R\x06costMs\x12\x1a\n" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x19\n" +
-	"\bbound_ms\x18\b \x01(\x04R\aboundMs\"b\n" +
+	"\bbound_ms\x18\b \x01(\x04R\aboundMs\x12\x17\n" +
+	"\alost_ms\x18\t \x01(\x04R\x06lostMs\"b\n" +
 	"\x12SetRecoveryRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x122\n" +
 	"\x06policy\x18\x02 \x01(\v2\x1a.fermata.v1.RecoveryPolicyR\x06policy\"\xa2\x01\n" +
@@ -10108,8 +10176,7 @@ const file_fermata_proto_rawDesc = "" +
 	"unrecorded\x12\x1f\n" +
 	"\vestimate_us\x18\x19 \x01(\x04R\n" +
 	"estimateUs\x12\x1a\n" +
-	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xee\n" +
-	"\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xab\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -10159,7 +10226,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x14memory_on_disk_bytes\x18& \x01(\x04R\x11memoryOnDiskBytes\x12,\n" +
 	"\x05disks\x18' \x03(\v2\x16.fermata.v1.DiskReportR\x05disks\x12!\n" +
 	"\fhook_problem\x18( \x01(\tR\vhookProblem\x12(\n" +
-	"\x10built_on_restore\x18) \x01(\bR\x0ebuiltOnRestore\"\xa5\x01\n" +
+	"\x10built_on_restore\x18) \x01(\bR\x0ebuiltOnRestore\x12\x17\n" +
+	"\alost_us\x182 \x01(\x04R\x06lostUs\x12\"\n" +
+	"\rfault_wait_us\x183 \x01(\x04R\vfaultWaitUs\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -10467,7 +10536,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\x8d\x03\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xdf\x03\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -10481,8 +10550,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0emembers_sha256\x18\n" +
 	" \x01(\fR\rmembersSha256\x12\x1d\n" +
 	"\n" +
-	"leaves_out\x18\v \x01(\bR\tleavesOut\"\x19\n" +
-	"\x11PrepareRoundReplyJ\x04\b\x01\x10\x02\":\n" +
+	"leaves_out\x18\v \x01(\bR\tleavesOut\x12&\n" +
+	"\x0freport_after_ms\x18\x14 \x01(\x04R\rreportAfterMs\x12(\n" +
+	"\x10guest_timeout_ms\x18\x15 \x01(\x04R\x0eguestTimeoutMs\"w\n" +
+	"\x11PrepareRoundReply\x12\x1c\n" +
+	"\tpreparing\x18\n" +
+	" \x01(\bR\tpreparing\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\v \x01(\x04R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\f \x01(\x04R\n" +
+	"totalBytesJ\x04\b\x01\x10\x02\":\n" +
 	"\x0fCutRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\"\x15\n" +
 	"\rCutRoundReplyJ\x04\b\x01\x10\x02\">\n" +
