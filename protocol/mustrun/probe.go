@@ -6,12 +6,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/protocol/thread"
 )
 
 // GuestDirEnv names the environment variable that overrides the directory that GuestDir returns.
@@ -196,29 +197,10 @@ func probeNetNS() error {
 	if err := probeRoot(); err != nil {
 		return err
 	}
-	if err := onThrowawayThread(func() error { return unix.Unshare(unix.CLONE_NEWNET) }); err != nil {
+	if err := thread.Throwaway(func() error { return unix.Unshare(unix.CLONE_NEWNET) }); err != nil {
 		return fmt.Errorf("unshare CLONE_NEWNET: %w", err)
 	}
 	return nil
-}
-
-// onThrowawayThread runs do on a thread that ends when do returns. The runtime
-// ends a thread if its goroutine returns while it is locked to the thread. The
-// main thread is an exception: it would live on, and /proc/self shows its
-// namespaces. See TestProbe_NetNSLeavesProcessAlone.
-func onThrowawayThread(do func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// While this goroutine holds the main thread, the next one runs on another thread.
-			defer runtime.UnlockOSThread()
-			done <- onThrowawayThread(do)
-			return
-		}
-		done <- do()
-	}()
-	return <-done
 }
 
 // GuestDir returns the directory with the kernel (vmlinuz) and the initial RAM

@@ -2,10 +2,10 @@ package doctor
 
 import (
 	"os"
-	"runtime"
 
 	"golang.org/x/sys/unix"
 
+	"fermata/protocol/thread"
 	"fermata/vmm/uffd"
 )
 
@@ -85,20 +85,9 @@ func networkNamespaces() finding {
 	return ok("can be created")
 }
 
-// tryUnshare creates a network namespace on a thread that then ends, as that of a locked goroutine does. The main
-// thread would live on, and /proc/net shows its namespace.
+// tryUnshare creates a network namespace, which ends at once.
 func tryUnshare() error {
-	made := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() != unix.Getpid() {
-			made <- unix.Unshare(unix.CLONE_NEWNET)
-			return
-		}
-		defer runtime.UnlockOSThread()
-		made <- tryUnshare()
-	}()
-	return <-made
+	return thread.Throwaway(func() error { return unix.Unshare(unix.CLONE_NEWNET) })
 }
 
 // clockSource checks that the host's clock is fast to read, because Fermata uses it to

@@ -6,11 +6,12 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"fermata/protocol/thread"
 )
 
 // bridgeName is the name of the underlay's bridge in the lab's network namespace.
@@ -176,7 +177,7 @@ func (u *underlay) Close() error {
 // newNamespace creates a network namespace without a name. The caller stays in its own.
 func newNamespace() (netns.NsHandle, error) {
 	var ns netns.NsHandle
-	err := onThread(func() error {
+	err := thread.Throwaway(func() error {
 		var err error
 		ns, err = netns.New() // moves this thread to the new namespace
 		return err
@@ -192,30 +193,12 @@ func newNamespace() (netns.NsHandle, error) {
 // A child process inherits the namespace of the thread that forks (clone(2)). So startIn
 // forks on a thread of its own, which it moves to the namespace and then ends.
 func startIn(ns netns.NsHandle, cmd *exec.Cmd) error {
-	return onThread(func() error {
+	return thread.Throwaway(func() error {
 		if err := netns.Set(ns); err != nil {
 			return fmt.Errorf("enter network namespace: %w", err)
 		}
 		return cmd.Start()
 	})
-}
-
-// onThread runs f on an operating system thread that ends afterwards. The Go runtime ends a
-// thread when a goroutine returns that is locked to it. The main thread is an exception: it
-// would stay in f's namespace, which /proc would then show for the whole process.
-func onThread(f func() error) error {
-	done := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() {
-			// This goroutine got the main thread. Keep it, so that the next one gets another.
-			defer runtime.UnlockOSThread()
-			done <- onThread(f)
-			return
-		}
-		done <- f()
-	}()
-	return <-done
 }
 
 // inOwnNamespace reports whether EnterNamespace has moved this process.

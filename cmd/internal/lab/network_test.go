@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"fermata/protocol/mustrun"
+	"fermata/protocol/thread"
 )
 
 // TestUnderlay_NodesReachEachOther runs the test binary again in a new network namespace, so
@@ -57,7 +58,7 @@ func TestUnderlay_NodesReachEachOther(t *testing.T) {
 	// Node 1 connects to node 2 over the bridge. A socket belongs to the namespace of the
 	// thread that creates it.
 	var l net.Listener
-	err = onThread(func() error {
+	err = thread.Throwaway(func() error {
 		if err := netns.Set(b.ns); err != nil {
 			return err
 		}
@@ -79,7 +80,7 @@ func TestUnderlay_NodesReachEachOther(t *testing.T) {
 		b, _ := io.ReadAll(c)
 		heard <- string(b)
 	}()
-	err = onThread(func() error {
+	err = thread.Throwaway(func() error {
 		if err := netns.Set(a.ns); err != nil {
 			return err
 		}
