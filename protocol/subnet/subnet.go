@@ -22,8 +22,9 @@ func GatewayMAC() [6]byte { return [6]byte{0x02, 0xfe, 0x4d, 0x00, 0x00, 0x01} }
 // Gateway returns the address of the router, of the DHCP and DNS servers, and from which logins come.
 func Gateway(p netip.Prefix) netip.Addr { return nth(p, 1) }
 
-// Forwarder returns the address from which forwarded connections come. It differs from Gateway so that the switch
-// can tell which frames are for the outside.
+// Forwarder returns the source address that a guest sees on connections to its forwarded ports. The switch exempts
+// frames to Gateway from the network's outside policy. Answers to these connections leave the cluster and must obey
+// that policy, so they need another address.
 func Forwarder(p netip.Prefix) netip.Addr { return nth(p, 2) }
 
 // Card returns the address of a card, counted from 0 in the order of the specification.
