@@ -58,7 +58,7 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 #     command: [/etc/fermata/post-event, /etc/fermata/webhook.curl]
 
 timeouts: # if a step makes no progress for this long, the operation is aborted; guests keep running
-  prepare: 1m # for the whole step, whatever its progress, plus 0.2 s for each GiB of the guests on a node
+  prepare: 1m # plus 0.2 s for each GiB of the guests on a node
   cut: 1m     # for the whole step, on top of the pause budget
   persist: 2m
   create: 2m

@@ -39,7 +39,7 @@ func (a *Agent) member(ctx context.Context, id *api.Round) (guest.Rounds, round.
 	}, nil
 }
 
-// PrepareRound returns when the node's guests are ready to be cut.
+// PrepareRound returns when the node's guests are ready to be cut, or when a report of the progress is due.
 func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
 	r, req, err := a.member(ctx, in.GetRound())
 	if err != nil {
@@ -56,10 +56,7 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 	if req.Options, err = in.RoundOptions(); err != nil {
 		return nil, err
 	}
-	if _, err := r.Call(ctx, req); err != nil {
-		return nil, err
-	}
-	return &api.PrepareRoundReply{}, nil
+	return prepare(ctx, r, req, in.GetReportAfterMs())
 }
 
 // CutRound returns when the node's guests are running again after the cut.

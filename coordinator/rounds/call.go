@@ -29,7 +29,7 @@ func (r *run) call(ctx context.Context, req round.Request, post func(func())) {
 		}
 		switch req.Call {
 		case round.CallPrepare:
-			err = r.prepare(ctx, node, client, req)
+			err = r.prepare(ctx, node, client, req, post)
 		case round.CallCut:
 			err = r.cut(ctx, client)
 		case round.CallPersist:
@@ -54,12 +54,13 @@ func (r *run) wire() *api.Round {
 	return &api.Round{Fence: r.job.Fence, Cluster: r.job.Round.Cluster, Epoch: uint64(r.job.Round.Epoch)}
 }
 
-func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClient, req round.Request) error {
+func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClient, req round.Request, post func(func())) error {
 	msg := &api.PrepareRoundRequest{
 		Round: r.wire(), DiscardChannels: req.Options.DiscardChannels,
 		Mode: api.CaptureModeOf(req.Options.Mode), Full: req.Options.Full, Audit: req.Options.Audit,
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
+		GuestTimeoutMs: uint64(req.Options.GuestTimeout.Milliseconds()),
 	}
 	if msg.LeavesOut = req.Options.LeavesOut; node.TakesDigest && !msg.LeavesOut { // a digest stands for all peers
 		r.digested.Do(func() { r.digest = api.MembersDigest(req.Members) })
@@ -69,10 +70,7 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 			msg.Nodes = append(msg.Nodes, string(m))
 		}
 	}
-	_, err := nodeconn.Once(ctx, r.d.prepareBudget(r.job), func(ctx context.Context) (*api.PrepareRoundReply, error) {
-		return client.PrepareRound(ctx, msg)
-	})
-	return err
+	return r.awaitPrepared(ctx, req.To, client, msg, post)
 }
 
 func (r *run) cut(ctx context.Context, client api.NodeClient) error {

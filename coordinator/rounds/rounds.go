@@ -77,7 +77,7 @@ type Evidence struct {
 type Config struct {
 	Nodes *nodeconn.Pool
 
-	Prepare time.Duration // until every node is ready, on top of preparePerGiB
+	Prepare time.Duration // longest time in which no node that prepares makes progress, on top of preparePerGiB
 	Cut     time.Duration // until every guest runs again, on top of the pause budget
 	Persist time.Duration // longest silence of a node that is writing its image
 	Finish  time.Duration // to report the outcome to the nodes
@@ -182,16 +182,12 @@ func (d *Driver) budgets(job Job, o round.Options) round.Budgets {
 }
 
 // preparePerGiB is the time that a node gets for each GiB of its guests' memory. One processor needs a quarter of it
-// for the first write protection (experiments/pause), but it competes with the guests.
+// for the first write protection (experiments/pause), but it competes with the guests. Not every step reports progress.
 const preparePerGiB = 200 * time.Millisecond
 
-// prepareBudget bounds the preparation of all members.
+// prepareBudget bounds the time in which no member makes progress with its preparation.
 func (d *Driver) prepareBudget(job Job) time.Duration {
-	budget := d.cfg.Prepare + time.Duration(job.MemoryBytes>>30)*preparePerGiB
-	if len(job.Members) > 1 { // a member that is ready does not wait longer for the others
-		budget = max(d.cfg.Prepare, min(budget, round.SilenceBudget-round.KeepAlive))
-	}
-	return budget
+	return d.cfg.Prepare + time.Duration(job.MemoryBytes>>30)*preparePerGiB
 }
 
 // cutBudget bounds the cut of all members. It is longer than the time that each member

@@ -40,6 +40,10 @@ type run struct {
 	forward       context.Context // for calls that advance the round
 	cancelForward context.CancelFunc
 
+	toPrepare map[round.NodeID]uint64 // bytes, of the nodes that have reported progress while they prepared
+	ready     []func(context.Context) // each repeats the Prepare of a node that has answered it
+	reminded  int                     // how often they were called
+
 	deciding bool                       // a decision is in progress
 	toDecide []round.Outcome            // decisions that wait for the current one
 	heard    map[round.NodeID]time.Time // when each node last reported persisting
@@ -68,6 +72,8 @@ func (d *Driver) newRun(lead *round.Lead, job Job) *run {
 		done:    make(map[round.NodeID]round.Call),
 		refused: make(map[round.NodeID]time.Time),
 		result:  round.LeadResult{Reason: round.ErrFenced.Error()}, // unless the Lead returns another one
+
+		toPrepare: make(map[round.NodeID]uint64),
 	}
 	for _, n := range job.Members {
 		r.nodes[round.NodeID(n.Name)] = n
@@ -107,6 +113,7 @@ func (r *run) loop(ctx, asked context.Context) {
 			r.lead.Tick()
 			r.watchMembers()
 			r.watchPersist()
+			r.remindReady()
 		case <-cancelled:
 			cancelled = nil
 			r.giveUp(fault.Wrap(fault.Aborted, context.Cause(asked), "cancelled"))

@@ -35,7 +35,8 @@ type Cluster struct {
 type Rounds interface {
 	// Call passes a coordinator's request to the member and waits for its answer.
 	Call(ctx context.Context, req round.Request) ([]byte, error)
-	// Progress returns how much of the guests' image is stored, and its size, in bytes.
+	// Progress returns how much of the guests' image is stored, and its size, in bytes. While a
+	// round is being prepared, it is about the memory that has to be protected.
 	Progress() (done, total uint64)
 	// Fence tells the member the token of a newer coordinator.
 	Fence(ctx context.Context, t round.Token) error

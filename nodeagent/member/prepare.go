@@ -22,6 +22,8 @@ const writeBack = 30 * time.Second
 // prepare checks that every guest can be cut and reserves what the round needs.
 func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next preparedSession, err error) {
 	r := w.rounds
+	r.done.Store(0)
+	r.total.Store(0)
 	repo, err := w.storage(workerCtx, ctx, a.Round)
 	if err != nil {
 		return next, err

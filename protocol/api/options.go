@@ -15,7 +15,7 @@ func (x *PrepareRoundRequest) RoundOptions() (round.Options, error) {
 	return round.Options{
 		PauseBudget: atMostAnHour(x.GetPauseBudgetMs()), SkewBudget: atMostAnHour(x.GetSkewBudgetMs()),
 		Cut: cut, DiscardChannels: x.GetDiscardChannels(), Mode: mode, Full: x.GetFull(), Audit: x.GetAudit(),
-		LeavesOut: x.GetLeavesOut(),
+		LeavesOut: x.GetLeavesOut(), GuestTimeout: atMostAnHour(x.GetGuestTimeoutMs()),
 	}, cmp.Or(modeErr, cutErr)
 }
 

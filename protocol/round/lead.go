@@ -228,6 +228,14 @@ func (l *Lead) Tick() {
 	}
 }
 
+// Progressed tells the Lead that a member has made progress with its preparation. The budget of that phase then
+// begins again.
+func (l *Lead) Progressed() {
+	if l.phase == PhasePrepare {
+		l.ticks = 0
+	}
+}
+
 // Cancel aborts the round unless the Lead is already asking the repository for the
 // outcome. In that case, it shortens the wait for a repository that does not answer.
 func (l *Lead) Cancel(reason string) {

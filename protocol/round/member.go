@@ -36,7 +36,7 @@ const (
 	SilenceBudget = 5 * time.Minute
 
 	// KeepAlive is the interval at which a coordinator repeats its last call to a member that
-	// waits for its turn. It is so short that some of these calls may be lost.
+	// waits for its turn, or for others to prepare. It is so short that some of these calls may be lost.
 	KeepAlive = SilenceBudget / 10
 )
 

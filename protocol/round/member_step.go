@@ -14,6 +14,9 @@ func (m *Member) stepPrepare(r Request) error {
 			return ErrFenced // only the coordinator that began a round can advance it
 		}
 		m.asked[CallPrepare] = true
+		if m.phase == MemberPrepared {
+			m.ticks = 0 // see KeepAlive
+		}
 		if m.phase != MemberPreparing {
 			m.repeat(CallPrepare)
 		}

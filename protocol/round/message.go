@@ -57,6 +57,8 @@ type Options struct {
 	// LeavesOut says that the cluster's nodes that are not members are lost, and that all their guests have
 	// powered off. Without it, a member refuses a round that lacks one of its peers.
 	LeavesOut bool `json:",omitempty"`
+	// GuestTimeout is the silence after which the guests take each other for dead, or 0.
+	GuestTimeout time.Duration `json:",omitempty"`
 }
 
 // Check returns an error if the options contradict each other.
