@@ -46,6 +46,7 @@ type checkpoint struct {
 	estimate store.Estimate
 
 	spared atomic.Bool // a node has read only what a guest has written since its restore
+	lost   lostWork
 
 	stored store.Operation // record left by another leader; only for recover
 }
@@ -150,7 +151,7 @@ func (c *checkpoint) checkTime() error {
 // taken adds this checkpoint to what is known about those of its cluster.
 func (c *checkpoint) taken(k store.Checkpoints) store.Checkpoints {
 	cost := c.Clock.Since(c.asked)
-	return k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost)
+	return k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost).Losing(c.lost.most())
 }
 
 // checkImage checks the image of a node, and notes whether it says anything about the cost of a full checkpoint.
@@ -158,6 +159,7 @@ func (c *checkpoint) checkImage(image *api.NodeImage) error {
 	if slices.ContainsFunc(image.GetReports(), (*api.GuestReport).GetBuiltOnRestore) {
 		c.spared.Store(true)
 	}
+	c.lost.add(image)
 	return record.CheckImage(image, c.cluster.GuestsOn(image.GetNode()))
 }
 
@@ -182,7 +184,7 @@ func optionsOf(req *api.CheckpointRequest, s *spec.Spec) (round.Options, error) 
 	}
 	options := round.Options{
 		PauseBudget: s.Policies.PauseBudget, DiscardChannels: req.GetDiscardChannels(),
-		Cut: cut, SkewBudget: s.Policies.SkewBudget,
+		Cut: cut, SkewBudget: s.Policies.SkewBudget, GuestTimeout: s.Policies.GuestTimeout,
 		Mode: mode, Full: req.GetFull(), Audit: req.GetAudit(),
 	}
 	return options, fault.Wrap(fault.Invalid, options.Check(), "")

@@ -24,6 +24,10 @@ const (
 
 	// presumedCost stands for the cost of a checkpoint until one has been taken.
 	presumedCost = 10 * time.Second
+
+	// restFactor is the shortest interval, in durations of a checkpoint, to which little lost work may lead.
+	// The storage is shared with other clusters.
+	restFactor = 10
 )
 
 // Interval returns the time between two checkpoints, or 0 if none are taken. cost is how long a
@@ -31,8 +35,8 @@ const (
 //
 // For spec.Auto it is √(2·cost·MTBF). With this interval, the time spent on checkpoints and the
 // work lost in failures are together the smallest (J. W. Young, 1974). The higher terms of J. T.
-// Daly (2006) do not matter here, because failures are much rarer than checkpoints. The cost is more
-// than the pause, because storing takes processors and storage from the guests.
+// Daly (2006) do not matter here, because failures are much rarer than checkpoints. The duration is
+// more than the guests lose; see IntervalOf.
 func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 	if s.Every != spec.Auto {
 		return time.Duration(s.Every)
@@ -46,13 +50,20 @@ func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 
 // IntervalOf returns the interval of a cluster with the schedule s.
 //
+// The cost in Young's formula is the work that the guests lose, if that is known. The time in which they run while
+// a checkpoint is stored does not change the best interval (N. H. Vaidya, 1997).
+//
 // A mean time between failures that is learnt begins as spec.DefaultMTBF, as if the cluster had once failed
 // after that time.
 func IntervalOf(s spec.Schedule, c store.Cluster, now time.Time) time.Duration {
 	if s.MTBF == spec.LearnMTBF {
 		s.MTBF = (spec.DefaultMTBF + c.Uptime(now)) / time.Duration(1+c.Reliability.Failures)
 	}
-	return Interval(s, c.Checkpoints.Cost)
+	k := c.Checkpoints
+	if k.Lost <= 0 {
+		return Interval(s, k.Cost)
+	}
+	return max(Interval(s, k.Lost), min(Interval(s, k.Cost), restFactor*k.Cost))
 }
 
 // Phase returns the place of a cluster among all clusters, from 0 to 1.

@@ -17,6 +17,7 @@ func scheduleStatus(c store.Cluster, plan spec.Schedule, now time.Time) *api.Sch
 	out := &api.ScheduleStatus{
 		Schedule: plan.API(), IntervalMs: uint64(every.Milliseconds()),
 		CostMs: uint64(done.Cost.Milliseconds()), Failures: uint32(done.Failures), Reason: done.Reason,
+		LostMs: uint64(done.Lost.Milliseconds()),
 	}
 	if !done.Last.IsZero() {
 		out.LastUnixNs = done.Last.UnixNano()

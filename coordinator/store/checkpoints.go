@@ -6,6 +6,7 @@ import "time"
 type Checkpoints struct {
 	Last time.Time     // when the newest checkpoint was begun, automatic or not; zero: there is none
 	Cost time.Duration // how long a checkpoint takes until it is durable, averaged over the latest ones
+	Lost time.Duration // the work that it takes from the guest that loses most, averaged alike; 0: unknown
 
 	// The same for checkpoints that read everything, and for those that read only changes.
 	Full, Incremental Estimate
@@ -22,6 +23,15 @@ func (c Checkpoints) Taken(begun time.Time, cost time.Duration) Checkpoints {
 	}
 	c.Last, c.Cost = begun, cost
 	return c.Forgiven()
+}
+
+// Losing returns the record with the work that a checkpoint has taken from the guests; 0: unknown.
+func (c Checkpoints) Losing(lost time.Duration) Checkpoints {
+	if c.Lost > 0 && lost > 0 {
+		lost = (3*c.Lost + lost) / 4
+	}
+	c.Lost = lost
+	return c
 }
 
 // Measured returns the record with the cost of a checkpoint in one of the estimates.

@@ -46,6 +46,8 @@ type Checkpoint struct {
 	Damage           string   `json:"damage"`           // why no cluster can be restarted from it; other fields may then be empty
 	Warnings         []string `json:"warnings"`         // problems that did not abort it
 
+	MaxLostMS float64 `json:"max_lost_ms,omitempty"` // the largest lost_ms of a guest
+
 	// Sums of the guests' fields.
 	MemoryBytes       uint64 `json:"memory_bytes"`
 	MemoryOnDiskBytes uint64 `json:"memory_on_disk_bytes"`
@@ -93,6 +95,9 @@ type GuestPart struct {
 	DisksFullReason    string `json:"disks_full_reason"`     // which disks were read whole, and why
 	MemoryBytes        uint64 `json:"memory_bytes"`          // raw_bytes without disk_bytes
 	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`  // memory that was read and equals blocks of disks or base images
+
+	LostMS      float64 `json:"lost_ms,omitempty"`       // estimated time that each of its processors has lost
+	FaultWaitMS float64 `json:"fault_wait_ms,omitempty"` // part of lost_ms: waiting for write faults
 
 	HookProblem string `json:"hook_problem,omitempty"` // a failure of its hooks that did not abort the checkpoint
 
@@ -142,6 +147,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 	}
 	for _, g := range c.Guests {
 		c.MaxPauseMS, c.MaxSilentMS = max(c.MaxPauseMS, g.PauseMS), max(c.MaxSilentMS, g.SilentMS)
+		c.MaxLostMS = max(c.MaxLostMS, g.LostMS)
 		c.MemoryBytes += g.MemoryBytes
 		c.MemoryOnDiskBytes += g.MemoryOnDiskBytes
 		c.DiskBytes += g.DiskBytes
@@ -159,6 +165,7 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		FramesRecorded: m.GetFramesRecorded(), UndrainedNICs: m.GetUndrainedNics(), DroppedOnBridges: m.GetBypassDropped(),
 		ExcludedBytes: m.GetExcludedBytes(), HookProblem: m.GetHookProblem(),
+		LostMS: millis(m.GetLostUs()), FaultWaitMS: millis(m.GetFaultWaitUs()),
 		Mode: m.GetMode(), ModeReason: m.GetModeReason(),
 		Phases: Phases{
 			Gate: m.GetGateUs(), Drain: m.GetDrainUs(), Stop: m.GetStopUs(), Devices: m.GetDevicesUs(), Rearm: m.GetProtectUs(),
@@ -196,6 +203,9 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		return f.Write(w)
 	}
 	f.Add("qemu", c.QEMUVersion)
+	if c.MaxLostMS > 0 {
+		f.Add("lost work", "about "+render.Millis(c.MaxLostMS)+" ms at most, pause included")
+	}
 	f.Add("pause", fmt.Sprintf("%s ms at most, %s cut, skew %s ms", render.Millis(c.MaxPauseMS), c.Cut, render.Millis(c.SkewMS)))
 	if c.MaxSilentMS > 0 {
 		f.Add("silent", render.Millis(c.MaxSilentMS)+" ms at most without a response from a guest, pause included")

@@ -27,6 +27,7 @@ type Schedule struct {
 	Last       Instant `json:"last"` // when the newest checkpoint was begun, automatic or not
 	Next       Instant `json:"next"` // when the next one is due; null if the cluster is not running
 	CostMs     uint64  `json:"cost_ms"`
+	LostMs     uint64  `json:"lost_ms,omitempty"`
 	Failures   uint32  `json:"failures"` // automatic checkpoints that have failed in a row
 	Reason     string  `json:"reason"`   // why the latest one failed or was missed
 }
@@ -51,7 +52,7 @@ func ofSchedule(m *api.ScheduleStatus) Schedule {
 		Every: s.GetEvery(), IntervalMs: m.GetIntervalMs(), MTBF: s.GetMtbf(),
 		Keep: Keep{Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled()},
 		Last: instant(m.GetLastUnixNs()), Next: instant(m.GetNextUnixNs()), CostMs: m.GetCostMs(),
-		Failures: m.GetFailures(), Reason: m.GetReason(),
+		Failures: m.GetFailures(), Reason: m.GetReason(), LostMs: m.GetLostMs(),
 	}
 }
 

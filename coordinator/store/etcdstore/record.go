@@ -46,6 +46,7 @@ type clusterRecord struct {
 type checkpointsRecord struct {
 	LastNs   int64  `json:"last_unix_ns,omitempty"`
 	CostNs   int64  `json:"cost_ns,omitempty"`
+	LostNs   int64  `json:"lost_ns,omitempty"`
 	Failures int    `json:"failures,omitempty"`
 	TriedNs  int64  `json:"tried_unix_ns,omitempty"`
 	Reason   string `json:"reason,omitempty"`
@@ -112,7 +113,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
 			LastNs: unixNs(k.Last), CostNs: int64(k.Cost), Failures: k.Failures, TriedNs: unixNs(k.Tried), Reason: k.Reason,
-			Full: k.Full, Incremental: k.Incremental,
+			Full: k.Full, Incremental: k.Incremental, LostNs: int64(k.Lost),
 		}
 	}
 	return encode(r)
@@ -144,7 +145,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{
 			Last: fromUnixNs(k.LastNs), Cost: time.Duration(k.CostNs), Failures: k.Failures, Tried: fromUnixNs(k.TriedNs), Reason: k.Reason,
-			Full: k.Full, Incremental: k.Incremental,
+			Full: k.Full, Incremental: k.Incremental, Lost: time.Duration(k.LostNs),
 		}
 	}
 	if spec != nil {

@@ -81,7 +81,7 @@ func clusterLife(t *testing.T, e Environment) {
 
 func clusterChange(t *testing.T, e Environment) {
 	ctx, f := t.Context(), e.Elect()
-	checkpoints := store.Checkpoints{Last: someTime, Cost: time.Second, Failures: 2, Tried: someTime.Add(time.Hour), Reason: "no space"}.
+	checkpoints := store.Checkpoints{Last: someTime, Cost: time.Second, Lost: time.Millisecond, Failures: 2, Tried: someTime.Add(time.Hour), Reason: "no space"}.
 		Measured(true, time.Minute).Measured(false, time.Second)
 	fail := func(c *store.Cluster) {
 		c.Desired, c.Fencing, c.Replaced = api.ClusterState_CLUSTER_STATE_RUNNING, 2, 1
