@@ -6,10 +6,16 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
 )
+
+// ballastBytes is the size of an allocation that is never touched, and so takes no memory. It makes the garbage
+// collector wait for that much more garbage. Each frame becomes garbage, and a heap of a few megabytes would be
+// collected after every hundred large ones.
+const ballastBytes = 32 << 20
 
 // Main is the main function of the data plane process. It serves the listener that it inherited,
 // at socket, until it is no longer needed. It ignores the signals that end an agent and may
@@ -18,6 +24,7 @@ func Main(ctx context.Context, socket string) error {
 	// SIGPIPE: the agent that reads this process's log may have ended.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	log := hclog.New(&hclog.LoggerOptions{Name: "data-plane", Output: os.Stderr})
+	defer runtime.KeepAlive(make([]byte, ballastBytes))
 	listener := os.NewFile(listenerFD, socket)
 	defer listener.Close() // not earlier: a successor inherits it
 	st, err := inheritedState()

@@ -114,10 +114,10 @@
 // the stop is lost. One more, which QEMU reads while stopped, is delivered on resume.
 //
 // In the other direction, too, no frame may wait inside QEMU, since a stop would purge it.
-// The fabric therefore uses a large socket buffer in that direction. From BeginCut on,
-// links may queue as much as gated ports do, and Drain waits until this has freed the
-// sockets of guests that were held up. Recolour waits until the frames that are still in
-// the socket when the guest is stopped have been switched.
+// The fabric therefore uses a large socket buffer in that direction, and a still larger one
+// from Drain to Ungate. From BeginCut on, links may queue as much as gated ports do, and
+// Drain waits until this has freed the sockets of guests that were held up. Recolour waits
+// until the frames that are still in the socket when the guest is stopped have been switched.
 //
 // # Restart
 //

@@ -229,7 +229,7 @@ func (c *cluster) resume(s clusterState) (err error) {
 		}
 	}
 	for node, positions := range s.Receivers {
-		c.inbound[node] = link.NewReceiver(node, c, c.done)
+		c.inbound[node] = c.newReceiver(node)
 		c.inbound[node].SetPositions(positions)
 	}
 	for name, state := range s.Networks {

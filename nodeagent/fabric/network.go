@@ -77,21 +77,21 @@ func (n *network) switchFromPort(src *Port, frames []frame.Frame) {
 			continue
 		}
 		fr.Flooded = !known
-		n.forward(src, fr, st, all)
+		n.forward(src, fr, st, all, len(frames) == 1)
 	}
 	flush(len(frames))
 }
 
 // forward switches a frame that is not for one other local guest: it drops the frame, sends it
-// to an uplink or a peer, or floods it.
-func (n *network) forward(src *Port, fr frame.Frame, to station, all outlets) {
+// to an uplink or a peer, or floods it. alone says that the guest has sent no other frame with it.
+func (n *network) forward(src *Port, fr frame.Frame, to station, all outlets, alone bool) {
 	if !fr.Flooded {
 		switch {
 		case to.port == src:
 		case to.outside:
 			all.uplink.send(fr)
 		default:
-			n.sendOver(all.links[to.node], src, fr)
+			n.sendOver(all.links[to.node], src, fr, alone)
 		}
 		return
 	}
@@ -101,15 +101,19 @@ func (n *network) forward(src *Port, fr frame.Frame, to station, all outlets) {
 		}
 	}
 	for _, l := range all.links {
-		n.sendOver(l, src, fr)
+		n.sendOver(l, src, fr, false)
 	}
 	if all.uplink != nil {
 		all.uplink.send(fr)
 	}
 }
 
-func (n *network) sendOver(l *link.Sender, src *Port, fr frame.Frame) {
-	if !l.SendFrame(n.id, fr, src.Done()) {
+func (n *network) sendOver(l *link.Sender, src *Port, fr frame.Frame, alone bool) {
+	send := l.SendFrame
+	if alone {
+		send = l.SendAlone
+	}
+	if !send(n.id, fr, src.Done()) {
 		src.Counters.Closed.Add(1)
 	}
 }

@@ -232,7 +232,7 @@ func (c *cluster) enter(caller *link.Caller) (*link.Receiver, error) {
 	c.links[caller.From].Wake()
 	in := c.inbound[caller.From]
 	if in == nil {
-		in = link.NewReceiver(caller.From, c, c.done)
+		in = c.newReceiver(caller.From)
 		c.inbound[caller.From] = in
 	}
 	in.Enter(caller)
@@ -280,4 +280,11 @@ func (c *cluster) GiveUp(from *link.Receiver, records uint64) {
 	c.doubtful.Add(records)
 	c.fabric.log.Warn("giving up frames that an earlier process of this node may have delivered",
 		"cluster", c.name, "peer", from.Node, "frames", records)
+}
+
+// newReceiver returns the receiving side of the link from a node, whose limits are assumed to be those of this one.
+func (c *cluster) newReceiver(node string) *link.Receiver {
+	in := link.NewReceiver(node, c, c.done)
+	in.Window = c.fabric.limits.LinkBytes
+	return in
 }

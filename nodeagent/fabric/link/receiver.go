@@ -19,8 +19,11 @@ const (
 	// ackEvery is the largest number of records for one acknowledgement. It is far below
 	// the capacity of a link, because a sender whose queue is full waits for it.
 	ackEvery = 128
-	// ackBytes is the largest number of payload bytes for one acknowledgement.
+	// ackBytes is the largest cost of the records for one acknowledgement.
 	ackBytes = 256 << 10
+	// ackDelay is how long the acknowledgement of a few frames may wait for that of more. One for each
+	// frame would wake a goroutine on both nodes, just when the guest needs a processor to answer.
+	ackDelay = 10 * time.Millisecond
 	// keptLinks is the number of links that are remembered for each peer. Two would be
 	// enough: the present one, and its predecessor, whose last connection may still
 	// arrive.
@@ -75,6 +78,10 @@ type Receiver struct {
 	Node    string          // immutable; the peer
 	cluster Cluster         // immutable
 	ended   <-chan struct{} // immutable; closed when the cluster ends
+
+	// Window is the cost of the frames that the peer keeps until they are acknowledged. Acknowledgements
+	// for a small part of it are delayed; with 0, none is. It must be set before Receive is called.
+	Window int
 
 	// turn holds at most one token. The goroutine that has put it there processes the
 	// peer's records. A new connection waits until the previous one has finished its
@@ -184,12 +191,17 @@ func (r *Receiver) Hold(f frame.Flow, hold bool) {
 	r.wakeAnswerer()
 }
 
-// acknowledge arranges for the peer to be sent the sequence number of the last record processed.
-func (r *Receiver) acknowledge(last uint64) {
+// acknowledge arranges for the peer to be sent the sequence number of the last record processed: at once if
+// that is urgent, and otherwise when the timer late fires.
+func (r *Receiver) acknowledge(last uint64, urgent bool, late *time.Timer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if urgent {
+		r.wakeAnswerer()
+	} else if r.processed == 0 {
+		late.Reset(ackDelay)
+	}
 	r.processed = last
-	r.wakeAnswerer()
 }
 
 func (r *Receiver) wakeAnswerer() {
@@ -208,7 +220,11 @@ func (r *Receiver) sendAnswers(conn net.Conn, stop <-chan struct{}) {
 		case <-stop:
 			return
 		}
-		if _, err := conn.Write(r.nextAnswer()); err != nil {
+		answer := r.nextAnswer()
+		if len(answer) == 0 {
+			continue
+		}
+		if _, err := conn.Write(answer); err != nil {
 			hangUp(conn) // readRecords returns the error
 			return
 		}
@@ -285,7 +301,9 @@ func (r *Receiver) Receive(ctx context.Context, c *Caller) error {
 // Preconditions: the caller holds turn.
 func (r *Receiver) readRecords(conn net.Conn, l *progress) error {
 	in := bufio.NewReaderSize(conn, linkBuffer)
-	records, bytes := 0, 0
+	late := time.AfterFunc(ackDelay, r.wakeAnswerer)
+	defer late.Stop()
+	records, bytes := 0, 0 // since the last urgent acknowledgement
 	for {
 		rec, err := readRecord(in)
 		if err != nil {
@@ -306,11 +324,14 @@ func (r *Receiver) readRecords(conn net.Conn, l *progress) error {
 			return err
 		}
 		l.last = rec.sequence
-		records, bytes = records+1, bytes+len(rec.payload)
-		if in.Buffered() > 0 && records < ackEvery && bytes < ackBytes {
+		records, bytes = records+1, bytes+rec.Cost()
+		urgent := records >= ackEvery || bytes >= ackBytes
+		if in.Buffered() > 0 && !urgent {
 			continue
 		}
-		records, bytes = 0, 0
-		r.acknowledge(l.last)
+		if urgent = urgent || bytes >= r.Window/16 || rec.kind == recordMarker; urgent {
+			records, bytes = 0, 0
+		}
+		r.acknowledge(l.last, urgent, late)
 	}
 }

@@ -26,11 +26,14 @@ const (
 	maxBackoff = time.Second
 	// handshakeTimeout bounds dialling, TLS and the hello exchange together.
 	handshakeTimeout = 10 * time.Second
-	// linkBuffer is the size of the buffer that combines records into one write: four TLS
-	// records.
+	// linkBuffer is the size of the buffer for reading records: four TLS records.
 	linkBuffer = 64 << 10
-	// sendBatch is the largest number of records taken from the queue at a time.
-	sendBatch = 64
+	// sendBatch and sendBytes bound the records for one write. The last of them may exceed sendBytes.
+	sendBatch = 512
+	sendBytes = 128 << 10
+	// shortFrame is the length of the longest frame that SendAlone writes itself. For a longer one, the
+	// time to wake the writer matters less than that the caller can read the next frame meanwhile.
+	shortFrame = 16 << 10
 )
 
 // Config configures a Sender.
@@ -77,6 +80,10 @@ type Sender struct {
 	held      map[frame.Flow]bool // guarded by mu; flows that the peer wants held back
 	room      frame.Signal        // guarded by mu; raised when the queue may take more
 	more      frame.Signal        // guarded by mu; raised when there are more records to send
+	// idle is the outbox of conn while it has sent everything and nobody uses it. SendAlone borrows it,
+	// and lent is true meanwhile. Both are guarded by mu.
+	idle *outbox
+	lent bool
 }
 
 // NewSender returns a link that starts to connect to its peer. The caller must close it.
@@ -103,6 +110,16 @@ func newSender(cfg Config) (*Sender, context.Context) {
 // SendFrame queues a frame for the peer. It blocks while the queue is full or the peer holds the
 // frame's flow back. It returns false if it dropped the frame because stop or the link was closed.
 func (l *Sender) SendFrame(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
+	return l.send(network, fr, stop, false)
+}
+
+// SendAlone is SendFrame for a frame that no other follows at once. If the link is idle, the caller's
+// goroutine writes a short frame itself, which saves the time to wake another.
+func (l *Sender) SendAlone(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
+	return l.send(network, fr, stop, len(fr.Data) <= shortFrame)
+}
+
+func (l *Sender) send(network uint64, fr frame.Frame, stop <-chan struct{}, atOnce bool) bool {
 	l.mu.Lock()
 	for !l.hasRoom(network, fr) {
 		room := l.room.Wait()
@@ -115,7 +132,28 @@ func (l *Sender) SendFrame(network uint64, fr frame.Frame, stop <-chan struct{})
 		l.mu.Lock()
 	}
 	defer l.mu.Unlock()
-	return l.accept(network, fr)
+	return l.accept(network, fr, atOnce)
+}
+
+// writeAtOnce writes the record that was just queued, without waiting for the connection. It releases mu
+// while it writes.
+//
+// Preconditions: mu is held, idle is set, and all other records are sent.
+func (l *Sender) writeAtOnce() {
+	out := l.idle
+	l.lent = true
+	var one [1]record
+	records := l.takeUnsent(one[:0])
+	l.mu.Unlock()
+	whole := out.trySend(records)
+	l.mu.Lock()
+	l.lent = false
+	if !whole {
+		l.idle = nil
+	}
+	if l.idle != out || l.sent < l.queue.Len() {
+		l.more.Raise()
+	}
 }
 
 // Offer is SendFrame for a frame from outside the cluster, which never waits. It also returns false
@@ -123,13 +161,13 @@ func (l *Sender) SendFrame(network uint64, fr frame.Frame, stop <-chan struct{})
 func (l *Sender) Offer(network uint64, fr frame.Frame) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.hasRoom(network, fr) && l.accept(network, fr)
+	return l.hasRoom(network, fr) && l.accept(network, fr, false)
 }
 
-// accept queues a frame unless the link is closed.
+// accept queues a frame unless the link is closed. With atOnce, it may also write it, and release mu meanwhile.
 //
 // Preconditions: mu is held.
-func (l *Sender) accept(network uint64, fr frame.Frame) bool {
+func (l *Sender) accept(network uint64, fr frame.Frame, atOnce bool) bool {
 	if l.closed {
 		return false
 	}
@@ -137,6 +175,11 @@ func (l *Sender) accept(network uint64, fr frame.Frame) bool {
 		fr.Epoch = l.marked
 	}
 	l.push(record{kind: recordFrame, network: network, epoch: fr.Epoch, payload: fr.Data})
+	if atOnce && l.idle != nil && !l.lent && l.sent == l.queue.Len()-1 {
+		l.writeAtOnce()
+	} else {
+		l.more.Raise()
+	}
 	return true
 }
 
@@ -165,6 +208,7 @@ func (l *Sender) SendMarker(epoch uint64) {
 	}
 	l.marked = epoch
 	l.push(record{kind: recordMarker, epoch: epoch})
+	l.more.Raise()
 }
 
 // push numbers r and appends it to the queue.
@@ -173,7 +217,6 @@ func (l *Sender) SendMarker(epoch uint64) {
 func (l *Sender) push(r record) {
 	r.sequence = l.first + uint64(l.queue.Len())
 	l.queue.PushBack(r)
-	l.more.Raise()
 }
 
 // SetAddress moves the link to a new address of its peer.
@@ -397,26 +440,22 @@ func (l *Sender) resume(conn net.Conn, address string, last uint64) error {
 func (l *Sender) suspend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conn, l.connected = nil, false
+	l.conn, l.connected, l.idle = nil, false, nil
 }
 
 // writeRecords sends queued records until the connection or ctx ends.
 func (l *Sender) writeRecords(ctx context.Context, conn net.Conn, dead <-chan struct{}) error {
-	w := bufio.NewWriterSize(conn, linkBuffer)
-	batch := make([]record, 0, sendBatch)
+	out := newOutbox(conn)
+	var batch []record
 	for {
 		var more <-chan struct{}
-		batch, more = l.unsent(batch[:0])
-		for _, r := range batch {
-			if err := writeRecord(w, r); err != nil {
+		if batch, more = l.unsent(out, batch[:0]); more == nil {
+			if err := out.send(batch); err != nil {
 				return err
 			}
-		}
-		if len(batch) > 0 {
+			clear(batch)
+			l.rest(out)
 			continue
-		}
-		if err := w.Flush(); err != nil {
-			return fmt.Errorf("write records: %w", err)
 		}
 		select {
 		case <-more:
@@ -428,20 +467,36 @@ func (l *Sender) writeRecords(ctx context.Context, conn net.Conn, dead <-chan st
 	}
 }
 
-// unsent appends the next records to send to batch. If there are none, it returns a channel that
-// is closed when there may be some.
-func (l *Sender) unsent(batch []record) ([]record, <-chan struct{}) {
+// unsent takes out back from SendAlone, and appends the next records for it to batch. There may be none
+// if out has to complete a write. If there is nothing to do, unsent returns a channel that is closed
+// when there may be.
+func (l *Sender) unsent(out *outbox, batch []record) ([]record, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.sent < l.queue.Len() && len(batch) < sendBatch {
-		batch = append(batch, *l.queue.At(l.sent))
-		l.sent++
+	if l.lent || l.idle == out && l.sent == l.queue.Len() {
+		return batch, l.more.Wait()
+	}
+	l.idle = nil
+	return l.takeUnsent(batch), nil
+}
+
+// rest offers out, which has sent everything that it was given, to SendAlone.
+func (l *Sender) rest(out *outbox) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.idle = out
+}
+
+// takeUnsent appends the next records to batch, and counts them as sent.
+//
+// Preconditions: mu is held.
+func (l *Sender) takeUnsent(batch []record) []record {
+	for bytes := 0; l.sent < l.queue.Len() && len(batch) < sendBatch && bytes < sendBytes; l.sent++ {
+		r := *l.queue.At(l.sent)
+		batch, bytes = append(batch, r), bytes+len(r.payload)
 	}
 	l.fresh = max(l.fresh, l.first+uint64(l.sent))
-	if len(batch) > 0 {
-		return batch, nil
-	}
-	return batch, l.more.Wait()
+	return batch
 }
 
 // readAcks drops the records that the peer acknowledges and updates the flows that it wants held

@@ -52,6 +52,10 @@ func (t *Transport) dialed(ctx context.Context, raw net.Conn, node string) (net.
 	if err := tune(raw); err != nil {
 		return nil, err
 	}
+	raw, err := newSocket(raw)
+	if err != nil {
+		return nil, err
+	}
 	if t.ClientTLS == nil {
 		return raw, nil
 	}
@@ -66,6 +70,10 @@ func (t *Transport) dialed(ctx context.Context, raw net.Conn, node string) (net.
 // plaintext links.
 func (t *Transport) accepted(ctx context.Context, raw net.Conn) (net.Conn, string, error) {
 	if err := tune(raw); err != nil {
+		return nil, "", err
+	}
+	raw, err := newSocket(raw)
+	if err != nil {
 		return nil, "", err
 	}
 	if t.ServerTLS == nil {

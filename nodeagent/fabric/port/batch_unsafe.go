@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/prompt"
 )
 
 // batchSize is the largest number of frames that one system call moves. Switching a frame of
@@ -19,6 +20,7 @@ const batchSize = 16
 type batch struct {
 	headers []mmsghdr
 	vectors []unix.Iovec
+	reader  prompt.Caller
 }
 
 // mmsghdr is struct mmsghdr of sys/socket.h.
@@ -63,19 +65,15 @@ func (b *batch) clear(n int) {
 	}
 }
 
-// call sends or receives up to n datagrams by sendmmsg or recvmmsg, without blocking, and
-// returns how many were moved. On error none was.
-func (b *batch) call(number, fd uintptr, n int) (int, error) {
-	for {
-		// Why unsafe: x/sys wraps neither call. Why safe: b holds the batchSize headers that
-		// the kernel uses, and all memory that they point to.
-		moved, _, errno := unix.Syscall6(number, fd, uintptr(unsafe.Pointer(&b.headers[0])), uintptr(n), unix.MSG_DONTWAIT, 0, 0)
-		switch errno {
-		case 0:
-			return int(moved), nil
-		case unix.EINTR:
-		default:
-			return 0, errno
-		}
-	}
+// send sends up to n datagrams, without blocking, and returns how many were sent. On error none was.
+//
+// Why unsafe: x/sys wraps neither sendmmsg nor recvmmsg. Why safe: b holds the batchSize headers that
+// the kernel uses, and all memory that they point to.
+func (b *batch) send(fd uintptr, n int) (int, error) {
+	return prompt.Call(unix.SYS_SENDMMSG, fd, unsafe.Pointer(&b.headers[0]), n, 0)
+}
+
+// receive is like send, and fills as many places as it can.
+func (b *batch) receive(fd uintptr) (int, error) {
+	return b.reader.Call(unix.SYS_RECVMMSG, fd, unsafe.Pointer(&b.headers[0]), batchSize, 0)
 }

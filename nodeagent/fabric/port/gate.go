@@ -56,6 +56,7 @@ func (p *Port) Ungate() {
 	if p.phase == gated {
 		p.phase = open
 	}
+	p.wire.narrow()
 	p.stalled = false // give the guest its full StallTime for the queued frames
 	p.settled.Broadcast()
 	p.room.Raise()
@@ -104,6 +105,7 @@ func (p *Port) drain(ctx context.Context) error {
 			return n <= p.wire.egressLow, err
 		})
 	}
+	p.wire.widen()
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", class, err)
 	}

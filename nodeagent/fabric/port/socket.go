@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/prompt"
 )
 
 const (
@@ -94,6 +96,7 @@ type wire struct {
 	// found the socket full that it is writable again (unix_writable in
 	// linux/net/unix/af_unix.c). Immutable.
 	egressLow int
+	wide      atomic.Bool // see widen
 
 	out batch // owned by the sending goroutine
 }
@@ -113,6 +116,9 @@ func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
 		return nil, fmt.Errorf("read socket buffer of guest end: %w", err)
 	}
 	w := &wire{fabricEnd: fabricEnd, guestEnd: guestEnd, fabric: fabric, guest: guest, egressLow: size / 4, out: newBatch()}
+	if usual := 2 * fromGuestBuffer; size > usual && w.resize(fromGuestBuffer) { // a switch has ended during a cut
+		w.egressLow = usual / 4
+	}
 	if w.arrivals, err = newWatch(fabric, unix.EPOLLIN); err != nil {
 		return nil, err
 	}
@@ -126,10 +132,7 @@ func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
 //
 // Preconditions: data is not empty. A datagram of no bytes ends QEMU's netdev.
 func (w *wire) trySend(data []byte) error {
-	var err error
-	if cerr := w.fabric.Control(func(fd uintptr) { err = sendDatagram(fd, data) }); cerr != nil {
-		return cerr
-	}
+	_, err := prompt.Write(w.fabric, data)
 	return err
 }
 
@@ -150,7 +153,7 @@ func (w *wire) trySendAll(frames []frame.Frame) (n int) {
 	}
 	defer w.out.clear(len(frames))
 	var err error
-	cerr := w.fabric.Control(func(fd uintptr) { n, err = w.out.call(unix.SYS_SENDMMSG, fd, len(frames)) })
+	cerr := w.fabric.Control(func(fd uintptr) { n, err = w.out.send(fd, len(frames)) })
 	if cerr != nil || err != nil {
 		return 0
 	}
@@ -175,15 +178,6 @@ func (w *wire) send(data []byte) error {
 	return err
 }
 
-func sendDatagram(fd uintptr, data []byte) error {
-	for {
-		err := unix.Sendto(int(fd), data, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, nil)
-		if err != unix.EINTR {
-			return err
-		}
-	}
-}
-
 // isFull reports whether a send failed for lack of room, so that it can be retried later.
 func isFull(err error) bool { return err == unix.EAGAIN || err == unix.ENOBUFS }
 
@@ -195,7 +189,7 @@ func isFull(err error) bool { return err == unix.EAGAIN || err == unix.ENOBUFS }
 func (w *wire) receive(in *batch, working func(bool)) (n int, err error) {
 	rerr := w.arrivals.await(func() bool {
 		working(true)
-		if cerr := w.fabric.Control(func(fd uintptr) { n, err = in.call(unix.SYS_RECVMMSG, fd, batchSize) }); cerr != nil {
+		if cerr := w.fabric.Control(func(fd uintptr) { n, err = in.receive(fd) }); cerr != nil {
 			err = cerr
 		}
 		if err == unix.EAGAIN {

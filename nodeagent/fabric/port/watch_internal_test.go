@@ -68,7 +68,7 @@ func TestWatch_ReportsOnlyWantedEvents(t *testing.T) {
 		t.Error("the watch reported room that was no longer wanted")
 	}
 	cerr := w.guest.Control(func(fd uintptr) {
-		if err := sendDatagram(fd, make([]byte, 60)); err != nil {
+		if err := unix.Send(int(fd), make([]byte, 60), unix.MSG_DONTWAIT); err != nil {
 			t.Error(err)
 		}
 	})
