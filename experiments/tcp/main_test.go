@@ -1,0 +1,31 @@
+package main
+
+import (
+	"io"
+	"testing"
+
+	"fermata/experiments/result/resulttest"
+	"fermata/protocol/mustrun"
+)
+
+// TestRun_Quick runs the two arms that the goals compare for a short time.
+func TestRun_Quick(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)
+	doc := resulttest.Quick[row](t, run, "-arms", "taps,default", "-guest-dir", mustrun.GuestDir(t))
+	for _, r := range doc.Rows {
+		if len(r.MBPerS) != 1 || r.MBPerS[0] <= 0 || r.RoundTripUS.Median() <= 0 {
+			t.Errorf("row %+v", r)
+		}
+	}
+	if len(doc.Rows) != 2 || len(doc.Goals) != 2 {
+		t.Errorf("%d rows and %d goals, want 2 of each", len(doc.Rows), len(doc.Goals))
+	}
+}
+
+func TestParseOptions_RefusesNonsense(t *testing.T) {
+	for _, args := range [][]string{{"-n", "0"}, {"-length", "0s"}, {"-arms", "taps,"}, {"-arms", "tap"}, {"more"}} {
+		if _, err := parseOptions(args, io.Discard); err == nil {
+			t.Errorf("%v was accepted", args)
+		}
+	}
+}
