@@ -93,6 +93,11 @@ func (s *start) choose(ctx context.Context) error {
 		}
 	}
 	if getsStandardDevices(c, s.up.Seen.Usable()) {
+		if guests.WidenNetworks() { // checkpoints store the MTU with the specification
+			if s.target.Spec, err = guests.Encode(); err != nil {
+				return err
+			}
+		}
 		guests.AddStandardDevices()
 	}
 	if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {

@@ -9,7 +9,8 @@ import (
 )
 
 // Decode decodes and checks a specification. name is the file name for error messages. A guest
-// without a machine type or CPU model gets a fixed one. Read, Sent and Stored leave those open.
+// without a machine type or CPU model gets a fixed one, and so does a network without an MTU. Read,
+// Sent and Stored leave those open.
 //
 // On error, the class is invalid, and errors.As finds a *Problems that lists everything
 // that is wrong.
@@ -129,7 +130,7 @@ func decodeNetworks(at place, usual outside.Policy) []Network {
 		if !ok {
 			continue
 		}
-		n := Network{MTU: defaultMTU}
+		n := Network{MTU: defaultMTU, OpenMTU: true}
 		if name, given := f["name"]; given {
 			n.Name = name.word()
 			if n.Name != "" && slices.ContainsFunc(list, func(o Network) bool { return o.Name == n.Name }) {
@@ -139,7 +140,7 @@ func decodeNetworks(at place, usual outside.Policy) []Network {
 			missing(item, "name")
 		}
 		if mtu, given := f["mtu"]; given {
-			n.MTU = mtu.number(minMTU, maxMTU)
+			n.MTU, n.OpenMTU = mtu.number(minMTU, maxMTU), false
 		}
 		if uplink, given := f["uplink"]; given {
 			n.Uplink, n.Outside = uplink.word(), usual
@@ -161,6 +162,7 @@ func decodeNetworks(at place, usual outside.Policy) []Network {
 				bridge.problem("a network can have an uplink or be a bridge, not both")
 			}
 		}
+		n.OpenMTU = n.OpenMTU && n.Uplink == "" && n.Bridge == "" // other machines share these networks
 		list = append(list, n)
 	}
 	return list

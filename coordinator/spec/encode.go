@@ -20,7 +20,7 @@ type (
 	}
 	fileNetwork struct {
 		Name    string `yaml:"name"`
-		MTU     uint32 `yaml:"mtu"`
+		MTU     uint32 `yaml:"mtu,omitempty"`
 		Uplink  string `yaml:"uplink,omitempty"`
 		Outside string `yaml:"outside,omitempty"`
 		Bridge  string `yaml:"bridge,omitempty"`
@@ -81,6 +81,9 @@ func (s *Spec) Encode() ([]byte, error) {
 	}
 	for _, n := range s.Networks {
 		network := fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Bridge: n.Bridge, Gateway: n.Gateway.file()}
+		if n.OpenMTU {
+			network.MTU = 0
+		}
 		if n.Uplink != "" || n.Gateway != nil {
 			network.Outside = n.Outside.String()
 		}

@@ -93,8 +93,11 @@ func (p place) cpuFlag(flag string) string {
 	return sign + name
 }
 
-// fixDefaults makes the fallbacks of all open machine types and CPU models final.
+// fixDefaults makes the fallbacks of all open machine types, CPU models and MTUs final.
 func (s *Spec) fixDefaults() {
+	for i := range s.Networks {
+		s.Networks[i].OpenMTU = false
+	}
 	for i := range s.Guests {
 		s.Guests[i].OpenMachine, s.Guests[i].OpenCPU = false, false
 	}

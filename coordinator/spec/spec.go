@@ -44,8 +44,8 @@ const (
 
 	maxAddress = 1 << 52 // physical addresses of x86-64
 
-	minMTU = 576  // RFC 791: every IPv4 host accepts this size
-	maxMTU = 9216 // the usual jumbo frame
+	minMTU = 576   // RFC 791: every IPv4 host accepts this size
+	maxMTU = 65520 // as for IP over InfiniBand; with its headers, such a frame is still shorter than QEMU's limit
 
 	minPauseBudget = 10 * time.Millisecond // see place.pauseBudget
 	maxPauseBudget = time.Hour
@@ -96,6 +96,8 @@ type Spec struct {
 type Network struct {
 	Name string
 	MTU  uint32
+	// OpenMTU says that the specification names no MTU. MTU is then 1500 until WidenNetworks decides.
+	OpenMTU bool
 
 	// Uplink is the bridge to which one node connects the network, by its name in the
 	// agents' configuration; empty: none. Outside is the policy for this uplink.

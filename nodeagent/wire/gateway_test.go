@@ -70,6 +70,12 @@ func TestDialGuest_IsExemptFromPolicyAndFence(t *testing.T) {
 	}
 }
 
+func TestDialGuest_WithLongFrames(t *testing.T) {
+	r := newGatewayRig(t, subnet.Network{MTU: 65520})
+	r.start()
+	wantEcho(t, r.login(), 8<<20)
+}
+
 func TestDialGuest_SurvivesACut(t *testing.T) {
 	r := newGatewayRig(t, subnet.Network{})
 	r.start()

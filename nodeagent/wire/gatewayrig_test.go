@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -78,7 +79,7 @@ func newGatewayRig(t *testing.T, n subnet.Network) *gatewayRig {
 	t.Helper()
 	host, g := newHost(t), newGuest(t)
 	host.StateDir = t.TempDir()
-	n.Name, n.Prefix, n.MTU = "net", netip.MustParsePrefix("10.77.0.0/16"), 1500
+	n.Name, n.Prefix, n.MTU = "net", netip.MustParsePrefix("10.77.0.0/16"), cmp.Or(n.MTU, 1500)
 	n.Hosts = []subnet.Host{{Guest: "g", MAC: [6]byte{0x52, 0x54, 0, 0, 0, 1}, Address: subnet.Card(n.Prefix, 0)}}
 	for i := range n.Forwards {
 		n.Forwards[i].To = netip.AddrPortFrom(n.Hosts[0].Address, echoPort)
@@ -116,7 +117,7 @@ func (r *gatewayRig) bootGuest() {
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, arp.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol},
 	})
-	card := channel.New(4096, 1500+header.EthernetMinimumSize, tcpip.LinkAddress(h.MAC[:]))
+	card := channel.New(4096, r.network.MTU+header.EthernetMinimumSize, tcpip.LinkAddress(h.MAC[:]))
 	own := tcpip.AddressWithPrefix{Address: tcpip.AddrFrom4(h.Address.As4()), PrefixLen: 16}
 	address := tcpip.ProtocolAddress{Protocol: ipv4.ProtocolNumber, AddressWithPrefix: own}
 	if r.guest.CreateNIC(1, ethernet.New(card)) != nil ||
@@ -138,7 +139,7 @@ func (r *gatewayRig) bootGuest() {
 		}
 	})
 	running.Go(func() {
-		buf := make([]byte, 2048)
+		buf := make([]byte, 1<<16)
 		for n, err := r.card.Read(buf); err == nil; n, err = r.card.Read(buf) {
 			card.InjectInbound(0, stack.NewPacketBuffer(stack.PacketBufferOptions{Payload: buffer.MakeWithData(buf[:n])}))
 		}
