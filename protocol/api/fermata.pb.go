@@ -9142,8 +9142,12 @@ func (x *PrepareRoundReply) GetTotalBytes() uint64 {
 }
 
 type CutRoundRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Round         *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Round *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
+	// at_unix_ns asks the node to begin its cut at this time, so that all members begin together. The node waits
+	// no longer than within_us, whatever its clock says. The cut is consistent even if the node ignores both.
+	AtUnixNs      int64  `protobuf:"varint,2,opt,name=at_unix_ns,json=atUnixNs,proto3" json:"at_unix_ns,omitempty"`
+	WithinUs      uint64 `protobuf:"varint,3,opt,name=within_us,json=withinUs,proto3" json:"within_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9183,6 +9187,20 @@ func (x *CutRoundRequest) GetRound() *Round {
 		return x.Round
 	}
 	return nil
+}
+
+func (x *CutRoundRequest) GetAtUnixNs() int64 {
+	if x != nil {
+		return x.AtUnixNs
+	}
+	return 0
+}
+
+func (x *CutRoundRequest) GetWithinUs() uint64 {
+	if x != nil {
+		return x.WithinUs
+	}
+	return 0
 }
 
 type CutRoundReply struct {
@@ -10559,9 +10577,12 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"done_bytes\x18\v \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\f \x01(\x04R\n" +
-	"totalBytesJ\x04\b\x01\x10\x02\":\n" +
+	"totalBytesJ\x04\b\x01\x10\x02\"u\n" +
 	"\x0fCutRoundRequest\x12'\n" +
-	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\"\x15\n" +
+	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
+	"\n" +
+	"at_unix_ns\x18\x02 \x01(\x03R\batUnixNs\x12\x1b\n" +
+	"\twithin_us\x18\x03 \x01(\x04R\bwithinUs\"\x15\n" +
 	"\rCutRoundReplyJ\x04\b\x01\x10\x02\">\n" +
 	"\x13PersistRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\"\x81\x01\n" +
