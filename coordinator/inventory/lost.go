@@ -3,6 +3,7 @@ package inventory
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,10 +27,11 @@ const (
 // of a term, nor after the store has failed or this process was stopped.
 func (r *Registry) Watch() {
 	ctx, ttl := r.cfg.Term.Context(), r.cfg.LeaseTTL
-	steady := r.begun // since when nodes can register
+	steady := r.begun   // since when nodes can register
+	var stored []string // the nodes that the store had when all were read; nil before
 	for pause, last := time.Duration(0), r.begun; wait.For(ctx, pause) == nil; {
 		asked := time.Now()
-		infos, err := r.cfg.Store.Nodes(ctx)
+		infos, err := r.look(ctx, &stored)
 		now := time.Now()
 		if err != nil || now.Sub(last) > pause+ttl/2 {
 			steady = now
@@ -42,6 +44,33 @@ func (r *Registry) Watch() {
 		}
 		pause, last = min(lookEvery, ttl/4, max(r.untilExpiry(), hurried)), time.Now()
 	}
+}
+
+// look reads the nodes whose lease may have expired. The first time, it reads all nodes and sets stored.
+func (r *Registry) look(ctx context.Context, stored *[]string) ([]*api.NodeInfo, error) {
+	if len(*stored) > 0 {
+		// One node is always read, to notice when the store fails.
+		return r.cfg.Store.NodesNamed(ctx, append(r.overdue(*stored), (*stored)[0]))
+	}
+	infos, err := r.cfg.Store.Nodes(ctx)
+	for _, info := range infos {
+		*stored = append(*stored, info.GetName())
+	}
+	return infos, err
+}
+
+// overdue returns the nodes that are not lost yet, but have missed a heartbeat. It considers the stored nodes and
+// those that have registered in this term. A name may occur twice.
+func (r *Registry) overdue(stored []string) (names []string) {
+	since := time.Now().Add(-r.cfg.LeaseTTL / 2)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, name := range slices.AppendSeq(slices.Clone(stored), maps.Keys(r.heard)) {
+		if _, lost := r.lost[name]; !lost && r.heard[name].Before(since) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // untilExpiry returns the time until the next lease of a node expires that is not lost yet.

@@ -29,7 +29,7 @@ func (r *Registry) addSuperseded(ctx context.Context, info *api.NodeInfo, reply 
 			continue
 		}
 		seen[name] = true
-		c, err := r.cfg.Store.Outline(ctx, name)
+		c, err := r.cfg.Store.PooledOutline(ctx, name)
 		if errors.Is(err, store.ErrNotFound) {
 			continue
 		}

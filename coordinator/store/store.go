@@ -126,9 +126,10 @@ type Store interface {
 	// ClustersWithPrefix is Clusters for the names that begin with prefix. It does not read the others.
 	ClustersWithPrefix(ctx context.Context, prefix string) ([]Cluster, error)
 	Cluster(ctx context.Context, name string) (Cluster, error)
-	// Outline is Cluster without Spec, Epoch and Assignments. It is cheap enough for every heartbeat of a
-	// cluster's nodes.
+	// Outline is Cluster without Spec, Epoch and Assignments.
 	Outline(ctx context.Context, name string) (Cluster, error)
+	// PooledOutline is Outline for heartbeats. It may wait a moment, so that many callers share one read.
+	PooledOutline(ctx context.Context, name string) (Cluster, error)
 	// CreateCluster adds c. It ignores c.Epoch, because the name may have an epoch already.
 	CreateCluster(ctx context.Context, f Fence, c Cluster) error
 	UpdateCluster(ctx context.Context, f Fence, name string, change func(*Cluster) error) error

@@ -73,11 +73,15 @@ func (s *Store) Outline(ctx context.Context, name string) (store.Cluster, error)
 	if err != nil {
 		return store.Cluster{}, s.readError(err, "read cluster "+name)
 	}
-	kvs := resp.Responses[0].GetResponseRange().GetKvs()
-	if len(kvs) == 0 {
+	return s.outline(name, only(resp.Responses[0]))
+}
+
+// outline decodes the record of a cluster, which may be nil.
+func (s *Store) outline(name string, kv *mvccpb.KeyValue) (store.Cluster, error) {
+	if kv == nil {
 		return store.Cluster{}, store.NotFound("cluster", name)
 	}
-	return s.outlines.decode(kvs[0], func(kv *mvccpb.KeyValue) (store.Cluster, error) {
+	return s.outlines.decode(kv, func(kv *mvccpb.KeyValue) (store.Cluster, error) {
 		c, err := decodeCluster(name, kv, nil, nil)
 		c.Assignments = nil
 		return c, err

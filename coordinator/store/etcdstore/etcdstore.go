@@ -100,6 +100,9 @@ type Store struct {
 	outlines memo[store.Cluster]
 	nodes    memo[*api.NodeInfo]
 
+	beats        pool[beat, bool]
+	clusterReads pool[string, *mvccpb.KeyValue]
+
 	mu    sync.Mutex
 	heard map[string]heard // by node; guarded by mu
 }

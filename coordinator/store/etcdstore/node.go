@@ -3,6 +3,7 @@ package etcdstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -26,6 +27,8 @@ type heard struct {
 	info  *api.NodeInfo // latest description; immutable; nil: none since this store was opened
 	lease clientv3.LeaseID
 	ttl   time.Duration // of lease
+
+	record matched // what the node's record held when it was last compared
 }
 
 // PutNode implements store.Store.
@@ -36,15 +39,18 @@ func (s *Store) PutNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 	name := info.GetName()
 	info = proto.CloneOf(info)
 	info.LastSeenUnixNs, info.Alive, info.Cordon = s.now().UnixNano(), false, ""
-	value, err := encodeMessage(info)
+	d, err := describe(info)
 	if err != nil {
-		return err
+		return fmt.Errorf("encode record: %w", err)
 	}
-	err = s.putNode(ctx, f, info, value, ttl)
+	renewed, err := s.renewOnly(ctx, f, info, d, ttl)
+	if err == nil && !renewed {
+		err = s.putNode(ctx, f, info, d, ttl)
+	}
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		// The lease expired between its renewal and the write.
 		s.setLease(name, clientv3.NoLease, 0)
-		err = s.putNode(ctx, f, info, value, ttl)
+		err = s.putNode(ctx, f, info, d, ttl)
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 			return s.readError(err, "register node "+name) // refused, so nothing was written
 		}
@@ -56,7 +62,7 @@ func (s *Store) PutNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 }
 
 // putNode renews the node's lease, and writes its record if the description has changed.
-func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, value string, ttl time.Duration) error {
+func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, d description, ttl time.Duration) error {
 	name := info.GetName()
 	what, nodeKey, aliveKey := "register node "+name, s.keys.node(name), s.keys.alive(name)
 	return s.update(ctx, f, what, []string{nodeKey, aliveKey}, func(found records) ([]clientv3.Op, error) {
@@ -65,7 +71,13 @@ func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 			return nil, s.readError(err, what)
 		}
 		var ops []clientv3.Op
-		if !s.recorded(found[nodeKey], info) {
+		if seen, same := s.recorded(found[nodeKey], info); same {
+			s.setRecord(name, matched{f, found[nodeKey].ModRevision, d, seen})
+		} else {
+			value, err := encodeMessage(info)
+			if err != nil {
+				return nil, err
+			}
 			ops = append(ops, clientv3.OpPut(nodeKey, value))
 		}
 		if alive := found[aliveKey]; alive == nil || clientv3.LeaseID(alive.Lease) != lease {
@@ -76,17 +88,25 @@ func (s *Store) putNode(ctx context.Context, f store.Fence, info *api.NodeInfo, 
 }
 
 // recorded reports whether the record kv matches info, except for counters and small
-// differences in the last-seen time.
-func (s *Store) recorded(kv *mvccpb.KeyValue, info *api.NodeInfo) bool {
+// differences in the last-seen time. It also returns the record's time.
+func (s *Store) recorded(kv *mvccpb.KeyValue, info *api.NodeInfo) (seen int64, same bool) {
 	if kv == nil {
-		return false
+		return 0, false
 	}
 	was, err := s.nodes.decode(kv, decodeNode)
 	if err != nil {
-		return false // writing it again repairs it
+		return 0, false // writing it again repairs it
 	}
-	age := time.Duration(info.GetLastSeenUnixNs() - was.GetLastSeenUnixNs())
-	return age >= 0 && age < recordEvery && proto.Equal(lasting(was), lasting(info))
+	seen = was.GetLastSeenUnixNs()
+	return seen, recent(seen, info) && proto.Equal(lasting(was), lasting(info))
+}
+
+func (s *Store) setRecord(name string, record matched) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.heard[name]
+	h.record = record
+	s.heard[name] = h
 }
 
 // lasting returns info without the fields that change with every heartbeat.

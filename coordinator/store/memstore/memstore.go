@@ -156,6 +156,11 @@ func (s *Store) Outline(ctx context.Context, name string) (store.Cluster, error)
 	return c, err
 }
 
+// PooledOutline implements store.Store.
+func (s *Store) PooledOutline(ctx context.Context, name string) (store.Cluster, error) {
+	return s.Outline(ctx, name)
+}
+
 // CreateCluster implements store.Store.
 func (s *Store) CreateCluster(ctx context.Context, f store.Fence, c store.Cluster) error {
 	return s.write(ctx, f, func() error {
