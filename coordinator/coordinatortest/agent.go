@@ -47,6 +47,7 @@ type Config struct {
 	Shared     *repository.Repository // replaces Repository; nobody but these agents may add packs to it
 	RetryPause time.Duration          // after a registration has failed. Default 20ms
 	Stats      stats.Handler          // sees the calls that the agent serves; may be nil
+	Support    *api.QEMUSupport       // what the agent reports, which is most of a real heartbeat; may be nil
 }
 
 // Agent is a fake node agent.
@@ -424,7 +425,7 @@ func (a *Agent) info() *api.NodeInfo {
 		Features: features(), Jobs: slices.Clone(a.jobs), JobMemoryBytes: maps.Clone(a.jobMemory),
 		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
-		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation),
+		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation), QemuSupport: a.cfg.Support,
 	}
 	for _, name := range sortedKeys(a.clusters) {
 		c := a.clusters[name]

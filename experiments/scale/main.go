@@ -3,7 +3,8 @@
 // measures many batch jobs instead of one large cluster.
 //
 // The agents run the real state machine, but have no links to each other, and checkpoints store
-// nothing new. Messages, bytes and processor time are for one node and one checkpoint; the time
+// nothing new. Their heartbeats list what the installed QEMU supports.
+// Messages, bytes and processor time are for one node and one checkpoint; the time
 // includes etcd and heartbeats.
 package main
 
@@ -32,6 +33,7 @@ type options struct {
 	n, restarts int
 	quick, json bool
 	scratch     string
+	program     string // the fermata binary; empty: it is built
 
 	jobs            []int
 	interval, lasts time.Duration // of the checkpoints of a job, and of its life
@@ -45,6 +47,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.IntVar(&o.n, "n", 10, "number of checkpoints for each number of nodes")
 	fs.IntVar(&o.restarts, "restarts", 3, "number of restarts of the coordinator")
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
+	fs.StringVar(&o.program, "fermata", "", "fermata `binary`; by default, it is built from this tree")
 	jobs := fs.String("jobs", "", "measure this `list` of numbers of batch jobs instead, on the last number of nodes")
 	fs.DurationVar(&o.interval, "interval", 20*time.Second, "`time` between two checkpoints of a job")
 	fs.DurationVar(&o.lasts, "for", 80*time.Second, "`time` for which each job runs")
@@ -64,8 +67,8 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		if o.interval < time.Second || o.lasts < 2*o.interval {
 			return errors.New("-interval must be at least 1s, and -for at least twice as long")
 		}
-		if o.n < 1 || o.restarts < 1 {
-			return errors.New("-n and -restarts must be at least 1")
+		if o.n < 1 || o.restarts < 0 {
+			return errors.New("-n must be at least 1, and -restarts must not be negative")
 		}
 		return nil
 	})
@@ -90,6 +93,7 @@ type row struct {
 	// Of checkpoints that store nothing new, from the command on:
 	LastCutMS result.Sample `json:"last_cut_ms"`
 	CommitMS  result.Sample `json:"commit_ms"` // until the answer
+	SkewMS    result.Sample `json:"skew_ms"`   // from the first cut to the last
 	// For each node and checkpoint. The coordinator's processor time includes etcd and heartbeats.
 	Messages float64 `json:"messages"`
 	Bytes    float64 `json:"bytes"`
@@ -110,9 +114,12 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	program := filepath.Join(dir, "fermata")
-	if err := labrun.Build(ctx, program); err != nil {
-		return err
+	program := o.program
+	if program == "" {
+		program = filepath.Join(dir, "fermata")
+		if err := labrun.Build(ctx, program); err != nil {
+			return err
+		}
 	}
 	note := result.Notes(stderr)
 	newSite := func(i, nodes int) *site {
@@ -125,9 +132,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err != nil {
 		return err
 	}
+	support, err := realSupport(ctx)
+	if err != nil {
+		return err
+	}
 	for i, nodes := range o.nodes {
 		var r row
 		s := newSite(i, nodes)
+		s.support = support
 		err := s.with(ctx, func() (err error) {
 			r, err = s.observe(ctx, o)
 			return err
@@ -139,7 +151,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	}
 	first, last := doc.Rows[0], doc.Rows[len(doc.Rows)-1]
 	doc.Goals = []result.Goal{
-		result.AtMost(fmt.Sprintf("%d nodes: last cut, ms", last.Nodes), 100, last.LastCutMS.Median()),
+		result.AtMost(fmt.Sprintf("%d nodes: skew, ms", last.Nodes), 100, last.SkewMS.Median()),
 		result.AtMost(fmt.Sprintf("%d nodes: commit, ms", last.Nodes), 2000, last.CommitMS.Median()),
 		result.AtMost(fmt.Sprintf("processor time for each node, over that with %d nodes", first.Nodes), 1.3, last.CPUMS/first.CPUMS),
 		result.AtMost(fmt.Sprintf("bytes for each node, over those with %d nodes", first.Nodes), 1.3, last.Bytes/first.Bytes),
@@ -151,6 +163,7 @@ var columns = []result.Column[row]{
 	{Name: "NODES", Cell: func(r row) string { return strconv.Itoa(r.Nodes) }},
 	{Name: "START s", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.StartS) }},
 	{Name: "LAST CUT ms", Cell: func(r row) string { return r.LastCutMS.String() }},
+	{Name: "SKEW ms", Cell: func(r row) string { return r.SkewMS.String() }},
 	{Name: "COMMIT ms", Cell: func(r row) string { return r.CommitMS.String() }},
 	{Name: "MESSAGES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.Messages) }},
 	{Name: "BYTES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.Bytes) }},

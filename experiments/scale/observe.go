@@ -38,6 +38,11 @@ func (s *site) observe(ctx context.Context, o options) (r row, err error) {
 	if err := s.checkpoint(ctx, &row{}); err != nil { // stores the guests' pages
 		return r, err
 	}
+	if !o.quick { // until the heartbeats have nothing new to tell
+		if err := wait.For(ctx, 2*idleFor); err != nil {
+			return r, err
+		}
+	}
 	idle, err := s.cpu(func() error { return wait.For(ctx, idleFor) })
 	if err != nil {
 		return r, err
@@ -87,6 +92,7 @@ func (s *site) checkpoint(ctx context.Context, r *row) error {
 	if len(nodes) != s.nodes {
 		return fmt.Errorf("the checkpoint has guests of %d nodes", len(nodes))
 	}
+	r.SkewMS = append(r.SkewMS, float64(last.GetCheckpoint().GetSkewUs())/1000)
 	r.LastCutMS = append(r.LastCutMS, result.Milliseconds(time.Unix(0, cut).Sub(begun)))
 	return nil
 }

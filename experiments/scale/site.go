@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -17,17 +18,20 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/experiments/result"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/identity"
+	"fermata/vmm/qemu/probe"
 )
 
 // site is a coordinator and its agents.
 type site struct {
 	dir, program string
 	nodes        int
-	settings     string // more lines for the coordinator's configuration
+	settings     string           // more lines for the coordinator's configuration
+	support      *api.QEMUSupport // what the agents report; may be nil
 	note         func(format string, args ...any)
 
 	traffic     traffic
@@ -133,8 +137,17 @@ func (s *site) agent(ctx context.Context, name string, repo *repository.Reposito
 	a, err := coordinatortest.New(ctx, coordinatortest.Config{
 		Name: name, MemoryBytes: 1 << 30, Coordinators: []string{s.address()}, Identity: id,
 		Shared: repo, RetryPause: time.Second, Stats: &s.traffic, // the pause of real agents
+		Support: s.support,
 	})
 	return agent{a, id}, err
+}
+
+// realSupport returns the machine types, processor models and flags that an agent would report here.
+func realSupport(ctx context.Context) (*api.QEMUSupport, error) {
+	info, err := probe.Binary(ctx, result.QEMU, nil)
+	return &api.QEMUSupport{
+		MachineTypes: info.MachineTypes, CpuModels: info.CPUModels, CpuFlags: strings.Join(info.CPUFlags, " "),
+	}, err
 }
 
 func (s *site) startCoordinator() error {
