@@ -16,6 +16,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/wait"
 )
 
 // member admits a call of a round. It returns the cluster's member in rounds and a request for it,
@@ -64,6 +65,11 @@ func (a *Agent) CutRound(ctx context.Context, in *api.CutRoundRequest) (*api.Cut
 	r, req, err := a.member(ctx, in.GetRound())
 	if err != nil {
 		return nil, err
+	}
+	if delay := in.Delay(time.Now()); delay > 0 { // to the state machine, the call merely arrives later
+		if err := wait.For(ctx, delay); err != nil {
+			return nil, err
+		}
 	}
 	req.Call = round.CallCut
 	if _, err := r.Call(ctx, req); err != nil {

@@ -12,6 +12,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/wait"
 )
 
 // Outcome returns the outcome of a round that was reported to the agent.
@@ -57,6 +58,11 @@ func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (
 
 // CutRound implements api.NodeServer.
 func (a *Agent) CutRound(ctx context.Context, in *api.CutRoundRequest) (*api.CutRoundReply, error) {
+	if delay := in.Delay(time.Now()); delay > 0 {
+		if err := wait.For(ctx, delay); err != nil {
+			return nil, err
+		}
+	}
 	return &api.CutRoundReply{}, a.meet(ctx, Cut, func() error {
 		_, err := a.step(ctx, in.GetRound(), round.Request{Call: round.CallCut})
 		return err

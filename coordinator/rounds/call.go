@@ -74,8 +74,11 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 }
 
 func (r *run) cut(ctx context.Context, client api.NodeClient) error {
-	_, err := nodeconn.Once(ctx, r.d.cutBudget(r.job.Options), func(ctx context.Context) (*api.CutRoundReply, error) {
-		return client.CutRound(ctx, &api.CutRoundRequest{Round: r.wire()})
+	budget := r.d.cutBudget(len(r.nodes), r.job.Options)
+	_, err := nodeconn.Once(ctx, budget, func(ctx context.Context) (*api.CutRoundReply, error) {
+		msg := &api.CutRoundRequest{Round: r.wire()}
+		msg.SetInstant(r.instant, time.Now())
+		return client.CutRound(ctx, msg)
 	})
 	return err
 }

@@ -174,7 +174,7 @@ type Job struct {
 func (d *Driver) budgets(job Job, o round.Options) round.Budgets {
 	return round.Budgets{
 		Prepare: ticks(d.prepareBudget(job)),
-		Cut:     ticks(d.cutBudget(o)),
+		Cut:     ticks(d.cutBudget(len(job.Members), o)),
 		Persist: ticks(persistBudget),
 		Decide:  ticks(decideBudget),
 		Finish:  ticks(d.cfg.Finish),
@@ -192,7 +192,9 @@ func (d *Driver) prepareBudget(job Job) time.Duration {
 
 // cutBudget bounds the cut of all members. It is longer than the time that each member
 // allows itself.
-func (d *Driver) cutBudget(o round.Options) time.Duration { return d.cfg.Cut + o.CutBudget() }
+func (d *Driver) cutBudget(members int, o round.Options) time.Duration {
+	return d.cfg.Cut + cutLead(members, o) + o.CutBudget()
+}
 
 func ticks(d time.Duration) int { return int(d/tick) + 1 }
 

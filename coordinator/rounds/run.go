@@ -36,6 +36,7 @@ type run struct {
 	calls   sync.WaitGroup // goroutines of calls and decisions
 	begun   time.Time
 	stepped time.Time // when the current step began
+	instant time.Time // when the members should begin their cut; set before the first call that reads it
 
 	forward       context.Context // for calls that advance the round
 	cancelForward context.CancelFunc
@@ -213,6 +214,9 @@ func (r *run) store(ctx context.Context, rec round.Record) bool {
 // enter notes that a phase has begun.
 func (r *run) enter(rec round.Record) {
 	now := time.Now()
+	if rec.Phase == round.PhaseCut {
+		r.instant = now.Add(cutLead(len(r.nodes), r.job.Options))
+	}
 	if rec.Phase == round.PhasePersist {
 		for id := range r.nodes {
 			r.heard[id] = now
