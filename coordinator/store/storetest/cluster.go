@@ -42,6 +42,11 @@ func wantCluster(t *testing.T, s store.Store, want store.Cluster) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("outline of cluster %s (-want +got):\n%s", want.Name, diff)
 	}
+	got, err = s.PooledOutline(t.Context(), want.Name)
+	noError(t, err)
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("pooled outline of cluster %s (-want +got):\n%s", want.Name, diff)
+	}
 }
 
 func clusterLife(t *testing.T, e Environment) {
