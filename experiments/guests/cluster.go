@@ -122,6 +122,8 @@ type Writer struct {
 	// Step is the time between two bursts of writes, each with one record on the disk, in whole milliseconds.
 	// By default, the program writes all the time.
 	Step time.Duration
+	// Ascending makes each thread go through its pages by address. By default, it jumps between distant pages.
+	Ascending bool
 }
 
 // DefaultWriter returns parameters that suit every guest.
@@ -301,8 +303,11 @@ func (c Cluster) Cmdline(index int) string {
 	if c.Work&RunDirty != 0 {
 		words = append(words, fmt.Sprintf("fermata.dirty=%d,%g,%d,%d,%d,%d",
 			c.Writer.MiB, c.Writer.Rate, c.Writer.Threads, c.Writer.BallastMiB, int(c.Writer.Length.Seconds()), c.Writer.Every.Milliseconds()))
-		if c.Writer.Step > 0 {
+		if c.Writer.Step > 0 || c.Writer.Ascending {
 			words[len(words)-1] += fmt.Sprintf(",%d", c.Writer.Step.Milliseconds())
+		}
+		if c.Writer.Ascending {
+			words[len(words)-1] += ",1"
 		}
 	}
 	if c.Work&RunSecret != 0 {

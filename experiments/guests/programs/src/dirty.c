@@ -1,12 +1,13 @@
 /* dirty rewrites memory page by page and checks each page first. It finds pages that a
  * checkpoint or a restart has torn, lost, mixed up or reverted.
  *
- *	dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] MIB RATE [THREADS]
+ *	dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] [-a] MIB RATE [THREADS]
  *
  * MIB of memory are rewritten at RATE MiB a second, or as fast as possible when
  * RATE is 0, by THREADS threads with a part of the memory each. A round visits
  * every page once, in an order of its own that is not that of addresses, and
  * before it rewrites a page checks that it holds what the round before wrote.
+ * With -a, every round goes through the pages by ascending address.
  *
  * Every MS milliseconds (default 1000), it prints a DIRTY line. After SECONDS (0 = never),
  * it prints DIRTY-END with the totals and exits. It prints DIRTY-BAD for the first
@@ -75,6 +76,7 @@ struct instant {
 static struct part parts[MAX_THREADS];
 static int threads = 1;
 static double step; /* seconds; 0 without -s */
+static bool ascending;
 static struct records records = { .fd = -1 };
 static atomic_bool over;
 static atomic_int told;
@@ -95,6 +97,11 @@ static void next_round(struct part *p)
 {
 	p->round++;
 	p->done = 0;
+	if (ascending) {
+		p->at = 0;
+		p->stride = 1;
+		return;
+	}
 	p->at = p->round * 7919 % p->count;
 	p->stride = (p->count * 5 / 8 + p->round * 31) % p->count | 1;
 	while (divisor(p->stride, p->count) != 1)
@@ -265,7 +272,7 @@ int main(int argc, char **argv)
 	pthread_t running[MAX_THREADS], disk;
 	int option;
 
-	while ((option = getopt(argc, argv, "o:e:t:d:b:s:")) != -1) {
+	while ((option = getopt(argc, argv, "o:e:t:d:b:s:a")) != -1) {
 		switch (option) {
 		case 'o': line_open(optarg); break;
 		case 'e': every = positive(optarg, "interval", 1) / 1e3; break;
@@ -273,11 +280,12 @@ int main(int argc, char **argv)
 		case 'd': device = optarg; break;
 		case 'b': ballast_mib = positive(optarg, "ballast MiB", 0); break;
 		case 's': step = positive(optarg, "step", 0) / 1e3; break;
+		case 'a': ascending = true; break;
 		default: optind = argc + 1;
 		}
 	}
 	if (argc - optind != 2 && argc - optind != 3) {
-		fprintf(stderr, "usage: dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] MIB RATE [THREADS]\n");
+		fprintf(stderr, "usage: dirty [-o CONSOLE] [-e MS] [-t SECONDS] [-d DEVICE] [-b MIB] [-s MS] [-a] MIB RATE [THREADS]\n");
 		return 2;
 	}
 	uint64_t mib = (uint64_t)positive(argv[optind], "MiB", 1);
