@@ -103,18 +103,22 @@ func (l *Link) Serve(handle func([]uffd.Fault)) error {
 	if err := errors.Join(l.Alone(), l.wakeAll()); err != nil {
 		return err
 	}
-	var failure error
+	var failure atomic.Pointer[error] // several threads may serve
 	err = l.fd.Serve(func(faults []uffd.Fault) {
 		for i, f := range faults {
 			if !f.Missing {
 				handle(faults[i : i+1])
-			} else if failure = l.answerHole(f.Addr); failure != nil {
+			} else if err := l.answerHole(f.Addr); err != nil {
+				failure.CompareAndSwap(nil, &err)
 				l.fd.Stop()
 				return
 			}
 		}
 	})
-	return errors.Join(err, failure)
+	if first := failure.Load(); first != nil {
+		return errors.Join(err, *first)
+	}
+	return err
 }
 
 // relay passes on the faults that the Server sends, until that hands over.

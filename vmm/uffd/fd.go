@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -56,7 +57,8 @@ type FD struct {
 	pagemap int          // guarded by mu; the page tables of the protected process
 
 	stop    sync.Once
-	serving sync.Mutex // held by Serve
+	serving sync.Mutex   // held by Serve
+	threads atomic.Int32 // see SetThreads
 }
 
 // Process is a process whose memory is to be protected.
@@ -67,6 +69,8 @@ type Process struct {
 	// closes it there. It is needed for processes that may not create a userfaultfd for
 	// faults in the kernel, like QEMU under libvirt. nil if there is no way to do it.
 	Lend func(context.Context, *os.File) (number int, done func() error, err error)
+
+	Threads int // see FD.SetThreads; optional
 }
 
 // Take makes a process create a userfaultfd for its memory, duplicates the descriptor
@@ -92,7 +96,11 @@ func take(ctx context.Context, p Process, keep bool) (*FD, error) {
 	}
 	switch {
 	case err == nil:
-		return newFD(file, p.PID, process)
+		u, err := newFD(file, p.PID, process)
+		if err == nil {
+			u.SetThreads(p.Threads)
+		}
+		return u, err
 	case errors.Is(err, unix.EPERM):
 		err = fmt.Errorf("the process may not create a userfaultfd that handles faults in the kernel:"+
 			" set vm.unprivileged_userfaultfd to 1, run it with CAP_SYS_PTRACE, or use Linux 6.1 with /dev/userfaultfd: %w", err)

@@ -147,8 +147,8 @@ func ioctl(file int, request uintptr, argument unsafe.Pointer) error {
 //
 // Why unsafe: the kernel writes structures. Why safe: message has the layout of
 // struct uffd_msg, and the kernel writes only complete ones, within the given length.
-func read(file int, messages *[batch]message) (int, error) {
-	b := unsafe.Slice((*byte)(unsafe.Pointer(messages)), unsafe.Sizeof(*messages))
+func read(file int, messages []message) (int, error) {
+	b := unsafe.Slice((*byte)(unsafe.Pointer(&messages[0])), uintptr(len(messages))*unsafe.Sizeof(messages[0]))
 	n, err := unix.Read(file, b)
 	return max(n, 0) / int(unsafe.Sizeof(messages[0])), err
 }

@@ -26,6 +26,8 @@ const batch = 64
 // keep the slice. The writing thread waits until somebody calls Unprotect for the page,
 // not necessarily handle.
 //
+// After SetThreads, handle may be called from several threads at once.
+//
 // Serve occupies an operating system thread. If all processors of the Go program are
 // busy, that thread may wait up to 10 ms after a fault before it runs (the scheduler's
 // preemption interval, runtime/proc.go). To avoid this, set runtime.GOMAXPROCS to one
@@ -40,6 +42,9 @@ func (u *FD) Serve(handle func([]Fault)) error {
 	u.mu.RUnlock()
 	if file < 0 {
 		return nil
+	}
+	if u.Threads() > 1 {
+		return u.serveInParallel(file, wake, process, handle)
 	}
 	var messages [batch]message
 	var faults [batch]Fault
@@ -63,20 +68,28 @@ func (u *FD) Serve(handle func([]Fault)) error {
 		case poll[0].Revents&unix.POLLIN == 0:
 			continue
 		}
-		n, err := read(file, &messages)
-		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
-			continue // the write was interrupted or has completed
+		if err := pass(file, messages[:], faults[:], handle); err != nil {
+			return err
 		}
-		if err != nil {
-			return os.NewSyscallError("read userfaultfd", err)
-		}
-		for i := range n {
-			if faults[i], err = messages[i].fault(); err != nil {
-				return err
-			}
-		}
-		handle(faults[:n])
 	}
+}
+
+// pass reads as many faults as are available and fit into the buffers, and passes them to handle.
+func pass(file int, messages []message, faults []Fault, handle func([]Fault)) error {
+	n, err := read(file, messages)
+	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
+		return nil // the write was interrupted or has completed, or another thread has it
+	}
+	if err != nil {
+		return os.NewSyscallError("read userfaultfd", err)
+	}
+	for i := range n {
+		if faults[i], err = messages[i].fault(); err != nil {
+			return err
+		}
+	}
+	handle(faults[:n])
+	return nil
 }
 
 // fault decodes a message.
