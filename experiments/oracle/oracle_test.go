@@ -205,7 +205,7 @@ func (g *subject) track(budget *capture.Budget) *capture.Tracker {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	tr, err := budget.Track(g.t.Context(), uffd.Process{PID: g.PID()}, []capture.Block{{Name: mem.Name, File: f, Size: int64(mem.Size)}})
+	tr, err := budget.Track(g.t.Context(), uffd.Process{PID: g.PID(), Threads: 2}, []capture.Block{{Name: mem.Name, File: f, Size: int64(mem.Size)}})
 	if err != nil {
 		g.t.Fatal(err)
 	}

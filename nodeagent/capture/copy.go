@@ -36,12 +36,17 @@ var ErrOverBudget = errors.New("memory budget of captures is used up")
 //
 // Concurrency: safe for use by several goroutines.
 type Budget struct {
+	size int64 // immutable
+
 	mu   sync.Mutex
 	free int64 // guarded by mu
 }
 
 // NewBudget returns a budget of n bytes.
-func NewBudget(n int64) *Budget { return &Budget{free: n} }
+func NewBudget(n int64) *Budget { return &Budget{size: n, free: n} }
+
+// spared returns the part of the budget that is not spent on guesses, but left for pages that guests do write to.
+func (b *Budget) spared() int64 { return b.size / 4 }
 
 // Free returns how much memory is left, in bytes.
 func (b *Budget) Free() int64 {
@@ -50,10 +55,13 @@ func (b *Budget) Free() int64 {
 	return b.free
 }
 
-func (b *Budget) take(n int64) bool {
+func (b *Budget) take(n int64) bool { return b.takeAbove(n, 0) }
+
+// takeAbove takes n bytes if at least floor bytes are left afterwards.
+func (b *Budget) takeAbove(n, floor int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if n > b.free {
+	if n > b.free-floor {
 		return false
 	}
 	b.free -= n

@@ -26,6 +26,8 @@ var ErrExposed = errors.New("guest memory lost its write protection during the c
 //
 // Preconditions: the chunk is locked, and the next cut takes these units.
 func (t *Tracker) protect(ref chunkRef, first, n int) error {
+	ref.chunk().faults = 0
+	ref.chunk().wide.Store(false)
 	protect := t.fd.Protect
 	if ref.region.anonymous && t.relay == nil { // with a relay, pages that do not exist fault anyway
 		protect = t.fd.ProtectAnonymous
@@ -45,6 +47,7 @@ func (t *Tracker) protectRest(ctx context.Context) error {
 				return err
 			}
 			s.protected++
+			t.done.Add(chunkBytes)
 			return nil
 		})
 	})
@@ -86,16 +89,21 @@ func (t *Tracker) exposed(ref chunkRef, ch *chunk, first, n int) (exposed bitmap
 // protection unless the process maps it anew, so it is left out until a cut has found a loss.
 func (t *Tracker) openExposed(ctx context.Context) error {
 	err := t.eachStripe(ctx, func(ctx context.Context, s *stripe) error {
-		if !s.region.anonymous && !t.lossy.Load() {
+		if !t.mayBeExposed(s.region) {
 			return nil
 		}
-		return s.each(ctx, s.begin, s.protected, t.openExposedUnits)
+		return s.each(ctx, s.begin, s.protected, func(ref chunkRef, ch *chunk) error {
+			t.done.Add(chunkBytes)
+			return t.openExposedUnits(ref, ch)
+		})
 	})
 	if err != nil && ctx.Err() == nil {
 		t.fail(err)
 	}
 	return err
 }
+
+func (t *Tracker) mayBeExposed(r *region) bool { return r.anonymous || t.lossy.Load() }
 
 // openExposedUnits opens a chunk if one of its units has lost its protection.
 //

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -56,6 +57,12 @@ type chunk struct {
 	data    bool   // the chunk was not a hole at the last full Arm; guarded by mu
 	touched uint64 // 1 + the number of cuts before a unit was last opened, or 0 if none was; guarded by mu
 
+	// What is known about the guest's way of writing; only speed depends on it:
+	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
+	hot    uint64        // the last Arm after which it belonged to a hot working set, or 0; guarded by mu
+	wide   atomic.Bool   // all units are open
+	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0
+
 	// State of the newest cut that the chunk has met:
 	seen      uint64 // number of that cut, or 0; guarded by mu
 	changed   bool   // the chunk may have been written to since the cut's base; guarded by mu
@@ -64,6 +71,7 @@ type chunk struct {
 	saved     bitmap // units whose content at the cut was saved or swept; guarded by mu
 	blocked   bitmap // units with blocked writers; guarded by mu
 	images    int32  // first slot with a pre-image, or noSlot; guarded by mu
+	whole     *slab  // further pre-images, or nil; guarded by mu
 }
 
 // meet resets the state of the chunk for cut c if c is new to it, and reports whether c still has to
@@ -78,7 +86,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 		ch.changed = ch.touched > c.base
 		ch.capturing = ch.changed || c.full && ch.data
 		ch.settled = false
-		ch.saved, ch.blocked, ch.images = bitmap{}, bitmap{}, noSlot
+		ch.saved, ch.blocked, ch.images, ch.whole = bitmap{}, bitmap{}, noSlot, nil
 	}
 	return ch.capturing && !c.ended.Load()
 }

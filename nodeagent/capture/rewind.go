@@ -95,6 +95,7 @@ func (t *Tracker) Rebase(ctx context.Context) error {
 	t.serving.Lock() // a fault that was read before the pause may still open a chunk; see enter
 	t.base, t.hidden = t.cuts.Add(1), nil
 	t.serving.Unlock()
+	t.inPause = 0
 	return errors.Join(t.protectOpen(ctx), t.Check())
 }
 

@@ -31,6 +31,7 @@ type Snapshot struct {
 	tracker  *Tracker
 	number   uint64        // number of the cut, counted from 1; immutable
 	base     uint64        // number of the cut that this one builds on, or 0; immutable
+	arm      uint64        // number of the Arm before the cut; immutable
 	full     bool          // the cut takes all memory, not only what was written since base; immutable
 	patience time.Duration // how long a write may wait; immutable
 	pool     *pool         // pre-images; immutable
@@ -47,6 +48,8 @@ type Snapshot struct {
 	longest atomic.Int64  // longest wait of a write, in nanoseconds
 	taken   atomic.Int64  // size of what the sweep has to read, in bytes
 	copied  int64         // bytes copied during the pause; immutable after Tracker.Snapshot
+
+	copiedHot int64 // the same for a hot working set, which copied does not include
 
 	mu    sync.Mutex
 	err   error       // why the cut has ended; guarded by mu
@@ -81,7 +84,7 @@ func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, er
 	}
 	c := &Snapshot{
 		tracker: t, number: t.cuts.Load() + 1, base: t.base, full: t.full,
-		patience: patience, pool: t.pool, hidden: hidden,
+		patience: patience, pool: t.pool, hidden: hidden, arm: t.arms.Load(),
 	}
 	c.lasts, c.expire = context.WithCancel(context.Background())
 	t.pool = nil
@@ -91,13 +94,21 @@ func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, er
 		r.touch(hidden[r.name].Subtract(t.hidden[r.name]), c.number)
 		r.touch(t.hidden[r.name].Subtract(hidden[r.name]), c.number)
 	}
-	for _, ref := range t.enter(c) {
-		if err := t.close(c, ref); err != nil {
-			t.fail(err)
-			return nil, errors.Join(err, c.Close())
-		}
+	if err := t.closeAll(c, t.enter(c)); err != nil {
+		t.fail(err)
+		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+// closeAll secures the content of the chunks with open units.
+func (t *Tracker) closeAll(c *Snapshot, refs []chunkRef) error {
+	err := t.copyHot(c, refs)
+	t.inPause = 0
+	for i := 0; err == nil && i < len(refs); i++ {
+		err = t.close(c, refs[i])
+	}
+	return err
 }
 
 // Fix implements Volume: see Snapshot.
@@ -129,8 +140,11 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.meet(c) // before touched is set to a value after the cut
-	hot := ch.open
-	for first, n := range hot.runs() {
+	unsaved := ch.open
+	for i := range unsaved {
+		unsaved[i] &^= ch.saved[i]
+	}
+	for first, n := range unsaved.runs() {
 		for ; n > 0 && c.copied < hotBytes; first, n = first+1, n-1 {
 			err := c.save(ref, ch, first)
 			if errors.Is(err, ErrOverBudget) {
@@ -178,24 +192,23 @@ func (c *Snapshot) save(ref chunkRef, ch *chunk, unit int) error {
 	return nil
 }
 
-// saveAround saves a unit and, if possible, its neighbours, captureStep bytes in all. It returns the
+// saveAround saves a unit and, if possible, its neighbours in a step. It returns the
 // run of saved units that contains the unit, or the error of saving the unit itself.
 //
 // Preconditions: those of save, for all units that are not saved yet.
-func (c *Snapshot) saveAround(ref chunkRef, ch *chunk, unit int) (first, n int, err error) {
+func (c *Snapshot) saveAround(ref chunkRef, ch *chunk, unit int, s step) (first, n int, err error) {
 	if !ch.saved.has(unit) {
 		if err := c.save(ref, ch, unit); err != nil {
 			return 0, 0, err
 		}
 	}
 	saved := func(u int) bool { return ch.saved.has(u) || c.save(ref, ch, u) == nil }
-	begin, count := ref.region.around(ref.index, unit, captureStep)
 	// The guest may be writing to open units, but these have been saved before.
 	first, end := unit, unit+1
-	for first > begin && saved(first-1) {
+	for first > s.first && saved(first-1) {
 		first--
 	}
-	for end < begin+count && saved(end) {
+	for end < s.first+s.n && saved(end) {
 		end++
 	}
 	return first, end - first, nil
@@ -229,6 +242,7 @@ func (c *Snapshot) unblock(ref chunkRef) (since time.Time) {
 	}
 	since = c.waits[i].since
 	c.waits = slices.Delete(c.waits, i, i+1)
+	c.tracker.faultWait.Add(int64(time.Since(since)))
 	return since
 }
 
@@ -300,7 +314,7 @@ func (t *Tracker) letGo(c *Snapshot, ref chunkRef) error {
 	if ch.seen != c.number {
 		return nil
 	}
-	ch.images = noSlot
+	ch.images, ch.whole = noSlot, nil
 	if ch.blocked.empty() {
 		return nil
 	}
@@ -371,7 +385,7 @@ type Stats struct {
 func (c *Snapshot) Stats() Stats {
 	return Stats{
 		WriteFaults: c.faults.Load(), LongestWait: time.Duration(c.longest.Load()),
-		CopiedBytes: c.copied, TakenBytes: c.taken.Load(), PeakBytes: c.pool.peakBytes(),
+		CopiedBytes: c.copied + c.copiedHot, TakenBytes: c.taken.Load(), PeakBytes: c.pool.peakBytes(),
 	}
 }
 

@@ -114,11 +114,12 @@ func (s *Source) sweep(p []byte, off int64) error {
 	ch := ref.chunk()
 	ch.mu.Lock()
 	ch.meet(s.cut)
+	saved := ch.whole.holds(s.region.unit, off%chunkBytes, int64(len(p)))
 	ch.mu.Unlock()
 	// The chunk is not locked here, so writes of the guest do not wait for the read. A unit that
 	// changes meanwhile has a pre-image by then, which replaces what was read.
 	err := s.region.await(s.cut.lasts, s.region.chunkExtent(ref.index))
-	if err == nil {
+	if err == nil && !saved {
 		err = s.region.readFor(s.cut, p, off)
 	}
 	ch.mu.Lock()
@@ -139,6 +140,7 @@ func (s *Source) sweep(p []byte, off int64) error {
 		return err
 	}
 	s.overlay(ch, p, begin)
+	s.overlayWhole(ch, p, begin)
 	// Only whole units count as swept. The rest of a unit is still to be read, so it must not
 	// change.
 	first, last := int((begin+unit-1)/unit), int(end/unit)
@@ -172,7 +174,7 @@ func (s *Source) sweep(p []byte, off int64) error {
 //
 // Preconditions: the chunk is locked.
 func (s *Source) swept(ref chunkRef, ch *chunk) bool {
-	return ch.saved.count() == s.region.unitCount(ref.index) && ch.images == noSlot
+	return ch.saved.count() == s.region.unitCount(ref.index) && ch.images == noSlot && ch.whole == nil
 }
 
 // overlay replaces the units in p that have a pre-image by that pre-image. p was read from the chunk

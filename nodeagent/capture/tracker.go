@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,7 +21,7 @@ const (
 
 	// captureStep is how many bytes a fault opens from Arm until the sweep has ended. Each byte
 	// then costs memory or a longer pause. More than one page is opened because most guests
-	// continue to write nearby.
+	// continue to write nearby. Steps grow from this size; see stepAt.
 	captureStep = 16 << 10
 
 	// hotBytes bounds how many bytes a cut copies during the pause. It copies units that were
@@ -30,6 +31,9 @@ const (
 
 	// warmBytes is how much memory Arm prepares for pre-images.
 	warmBytes = 16 << 20
+
+	// wakeTime is what a fault takes outside its handler: the two threads wake each other, and the writer retries.
+	wakeTime = 20 * time.Microsecond
 )
 
 // Block is one block of guest memory.
@@ -47,9 +51,9 @@ type Block struct {
 // (package uffd). The first write to a page is then a fault, which the Tracker handles. If the
 // Tracker's own process dies, the kernel removes the protection and the guest keeps running.
 //
-//	Track ── Arm ── Rearm ── Fix ── (sweep) ── Keep ─┐
-//	          ▲       the guest is paused            │
-//	          └──────────────────────────────────────┘
+//	Track ── Arm ── (Study) ── Rearm ── Fix ── (sweep) ── Keep ─┐
+//	          ▲                  the guest is paused            │
+//	          └─────────────────────────────────────────────────┘
 //
 // The kernel can drop the protection of a page without notice; see protection.go.
 //
@@ -59,23 +63,28 @@ type Block struct {
 // Lock order (outermost first): Tracker.serving, then chunk.mu, then Tracker.mu, Snapshot.mu or pool.mu,
 // then Budget.mu. Only one chunk is locked at a time.
 //
-// Concurrency: only one goroutine at a time may call Arm, Rearm, Snapshot, Disarm and Close. Faults are
+// Concurrency: only one goroutine at a time may call Arm, Study, Rearm, Snapshot, Disarm and Close. Faults are
 // handled concurrently.
 type Tracker struct {
-	fd      *uffd.FD    // immutable
-	faults  faultSource // fd, or relay; immutable
-	relay   Relay       // nil unless the memory was still arriving when tracking began; immutable
-	pid     int         // immutable
-	budget  *Budget     // immutable
-	regions []*region   // immutable
-	stripes []*stripe   // the slice is immutable
-	served  chan error  // gets the error of closing fd, and is closed, when no more faults are handled
+	fd      *uffd.FD      // immutable
+	faults  faultSource   // fd, or relay; immutable
+	relay   Relay         // nil unless the memory was still arriving when tracking began; immutable
+	pid     int           // immutable
+	budget  *Budget       // immutable
+	regions []*region     // immutable
+	stripes []*stripe     // the slice is immutable
+	served  chan error    // gets the error of closing fd, and is closed, when no more faults are handled
+	ahead   chan aheadJob // chunks to save in the background; closed when no more faults are handled
 	closing sync.Once
 
 	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
 	cuts  atomic.Uint64            // number of cuts so far
 	armed atomic.Bool              // a cut is near, so that faults open only captureStep
 	lossy atomic.Bool              // a cut has found memory without its protection
+	arms  atomic.Uint64            // number of calls of Arm so far
+
+	done, toDo atomic.Int64 // see Progress
+	faultWait  atomic.Int64 // see TakeFaultWait; in nanoseconds
 
 	// serving is held for reading while a fault is handled. A cut holds it for writing while it
 	// becomes the newest one.
@@ -87,6 +96,11 @@ type Tracker struct {
 	full   bool       // the next cut takes all memory
 	pool   *pool      // pre-images of the next cut; nil before Arm
 	spare  []chunkRef // buffer for the next takeOpen
+
+	// Owned by the same goroutine; see hot.go:
+	leastHot  int64         // the constant, except in tests
+	protected int64         // bytes that the last Arm has protected, in whole chunks
+	inPause   time.Duration // how long the next cut may copy the hot working set; 0: it does not
 
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
@@ -139,6 +153,7 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 
 func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, faults: fd, budget: b, regions: regions, served: make(chan error, 1)}
+	t.ahead, t.leastHot = make(chan aheadJob, aheadQueue), leastHot
 	t.stripes = stripesOf(regions, stripeChunks)
 	chunks := 0
 	for _, r := range regions {
@@ -153,9 +168,15 @@ func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
 func (t *Tracker) start() {
 	go func() {
 		defer close(t.served)
+		var savers sync.WaitGroup
+		for range t.fd.Threads() {
+			savers.Go(t.saveAhead)
+		}
 		if err := t.faults.Serve(t.serve); err != nil {
 			t.fail(fmt.Errorf("serve write faults: %w", err))
 		}
+		close(t.ahead)
+		savers.Wait()
 		t.served <- t.faults.Close() // removes the protection
 	}()
 }
@@ -263,6 +284,9 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	}
 	t.pool.warm(warmBytes)
 	t.full = full || t.base == 0
+	t.arms.Add(1)
+	t.inPause = 0
+	t.countWork()
 	if err := t.openExposed(ctx); err != nil {
 		return err
 	}
@@ -284,6 +308,32 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	}
 	return nil
 }
+
+// countWork starts the progress of Arm.
+func (t *Tracker) countWork() {
+	t.mu.Lock()
+	protect, check := len(t.open), 0
+	t.mu.Unlock()
+	for _, s := range t.stripes {
+		if protect += s.end - s.protected; t.mayBeExposed(s.region) {
+			check += s.protected - s.begin
+		}
+	}
+	t.protected = int64(protect) * chunkBytes
+	t.done.Store(0)
+	t.toDo.Store(int64(protect+check) * chunkBytes)
+}
+
+// Progress returns how many bytes the last Arm and Study have handled, and how many they have to. Both grow with
+// what the guest writes meanwhile. Any goroutine may call it.
+func (t *Tracker) Progress() (done, total int64) {
+	done = t.done.Load()
+	return done, max(done, t.toDo.Load())
+}
+
+// TakeFaultWait returns an estimate of how long all threads of the guest together have waited in write faults
+// since the last call. Any goroutine may call it.
+func (t *Tracker) TakeFaultWait() time.Duration { return time.Duration(t.faultWait.Swap(0)) }
 
 // unit returns the largest unit of all regions, because a slot must have room for each unit.
 func (t *Tracker) unit() int64 {
@@ -313,27 +363,30 @@ func (t *Tracker) openBytes() (n int64) {
 	for _, ref := range refs {
 		ch := ref.chunk()
 		ch.mu.Lock()
-		n += int64(ch.open.count()) * ref.region.unit
+		if !t.staysOpen(ch) {
+			n += int64(ch.open.count()) * ref.region.unit
+		}
 		ch.mu.Unlock()
 	}
 	return n
 }
 
-// protectOpen protects the open units of all chunks.
+// protectOpen protects the open units of all chunks, except those that the next cut copies. Like eachStripe, it uses
+// all processors only if there are very many.
 func (t *Tracker) protectOpen(ctx context.Context) error {
-	for _, ref := range t.takeOpen() {
-		if ctx.Err() != nil {
-			t.list(ref) // keep this chunk and all following ones for the next call
-			continue
+	refs := t.takeOpen()
+	threads := max(min(len(refs)/stripeChunks+1, runtime.GOMAXPROCS(0)-1), 1)
+	err := eachChunk(refs, threads, func(ref chunkRef, ch *chunk) error {
+		if ctx.Err() != nil || t.staysOpen(ch) {
+			t.list(ref) // keep this chunk for the next call
+			return nil
 		}
-		ch := ref.chunk()
-		ch.mu.Lock()
-		err := t.protectUnits(ref, ch)
-		ch.mu.Unlock()
-		if err != nil {
-			t.fail(err) // it is not known any more which units are protected
-			return err
-		}
+		t.done.Add(chunkBytes)
+		return t.protectUnits(ref, ch)
+	})
+	if err != nil {
+		t.fail(err) // it is not known any more which units are protected
+		return err
 	}
 	return context.Cause(ctx)
 }
@@ -372,6 +425,7 @@ func (t *Tracker) list(ref chunkRef) {
 // Disarm frees what Arm has prepared, because there will be no cut. It is idempotent.
 func (t *Tracker) Disarm() error {
 	t.armed.Store(false)
+	t.inPause = 0
 	if t.pool == nil {
 		return nil
 	}
@@ -401,6 +455,7 @@ func (t *Tracker) serve(faults []uffd.Fault) {
 			t.fail(err)
 			return
 		}
+		t.faultWait.Add(int64(time.Since(begun) + wakeTime))
 	}
 }
 
@@ -434,7 +489,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 	case c != nil && ch.meet(c):
 		c.faults.Add(1)
 		var err error
-		first, n, err = c.saveAround(ref, ch, unit)
+		first, n, err = c.saveStep(ref, ch, unit)
 		if errors.Is(err, ErrOverBudget) {
 			ch.blocked.set(unit)
 			c.block(ref, begun)
@@ -444,7 +499,10 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 			return err
 		}
 	case t.armed.Load():
-		first, n = ref.region.around(ref.index, unit, captureStep)
+		s := stepAt(ref, ch, unit, ch.hot == t.arms.Load())
+		if first, n = s.first, s.n; s.whole {
+			first, n = 0, ref.region.unitCount(ref.index)
+		}
 	default:
 		first, n = ref.region.around(ref.index, unit, trackStep)
 	}
@@ -467,6 +525,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 // Preconditions: the chunk is locked, and has met the newest cut.
 func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
 	ch.open.add(first, n)
+	ch.wide.Store(ch.open.count() == ref.region.unitCount(ref.index))
 	ch.touched = t.cuts.Load() + 1
 	if !ch.listed {
 		ch.listed = true

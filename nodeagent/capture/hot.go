@@ -1,0 +1,161 @@
+package capture
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// A guest that writes all over a large working set reaches its chunks faster than they can be copied. It stands
+// still after the cut until all of them are, and pays for the faults as well. If it may be paused for that long,
+// the set stays open and all processors copy it during the pause.
+
+const (
+	// leastHot is the smallest working set that counts as hot. The faults of a smaller one take a few
+	// milliseconds, which is not worth a longer pause.
+	leastHot = 128 << 20
+
+	// copyRate is how many bytes one processor copies in a second, at least.
+	copyRate = 2 << 30
+
+	// maxCopiers bounds the threads that copy during a pause. More would wait for the memory bus.
+	maxCopiers = 8
+
+	// studySlice is the time between two looks at the guest's writes.
+	studySlice = 10 * time.Millisecond
+)
+
+// Allowance says what a cut may spend on a hot working set.
+type Allowance struct {
+	Pause     time.Duration // by how much the pause may grow; with 0, the set is copied while the guest runs
+	KeepBytes int64         // part of the Budget that others count on
+}
+
+// Study watches the guest's writes for a moment. If it has a hot working set, Study prepares memory for a copy of
+// it, and decides whether the next cut copies it during the pause. It returns at once if Arm has found little written.
+//
+// Preconditions: Arm has succeeded. Concurrency and errors: as for Arm.
+func (t *Tracker) Study(ctx context.Context, a Allowance) error {
+	if t.pool == nil || t.protected < t.leastHot {
+		return nil
+	}
+	room := t.budget.Free() - t.budget.spared() - a.KeepBytes
+	hot, err := t.findHot(ctx, room)
+	if err != nil {
+		return err
+	}
+	if len(hot) == 0 {
+		return t.protectOpen(ctx)
+	}
+	return t.plan(ctx, hot, a)
+}
+
+// findHot returns the chunks that the guest has written to while it outran a copying thread. It returns none if they
+// are too few, or have more than room bytes.
+func (t *Tracker) findHot(ctx context.Context, room int64) ([]chunkRef, error) {
+	t.armed.Store(false) // one fault for each chunk is enough
+	defer t.armed.Store(true)
+	var before int64
+	for looked := time.Now(); ; {
+		select {
+		case <-time.After(studySlice):
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+		t.mu.Lock()
+		open := slices.Clone(t.open)
+		t.mu.Unlock()
+		now := int64(len(open)) * chunkBytes
+		switch outruns := float64(now-before) > copyRate*time.Since(looked).Seconds(); {
+		case now > room, !outruns && now < t.leastHot:
+			return nil, nil
+		case !outruns:
+			return open, nil
+		}
+		before, looked = now, time.Now()
+	}
+}
+
+// plan makes chunks the hot working set of the next cut, if there is memory for their copies.
+func (t *Tracker) plan(ctx context.Context, hot []chunkRef, a Allowance) error {
+	size := int64(len(hot)) * chunkBytes
+	t.toDo.Add(size)
+	for range hot {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if !t.pool.warmSlab(t.budget.spared() + a.KeepBytes) { // another guest has taken the room
+			return nil
+		}
+		t.done.Add(chunkBytes)
+	}
+	for _, ref := range hot {
+		ch := ref.chunk()
+		ch.mu.Lock()
+		ch.hot = t.arms.Load()
+		ch.mu.Unlock()
+	}
+	if float64(size) <= copyRate*float64(copiers())*a.Pause.Seconds() {
+		t.inPause = a.Pause
+	}
+	return nil
+}
+
+func copiers() int { return min(runtime.NumCPU(), maxCopiers) }
+
+// staysOpen reports whether the next cut copies a chunk during the pause, so that it needs no protection.
+//
+// Preconditions: the chunk is locked.
+func (t *Tracker) staysOpen(ch *chunk) bool { return t.inPause > 0 && ch.hot == t.arms.Load() }
+
+// copyHot saves the hot ones among the chunks during the pause, until the time for that is used up.
+func (t *Tracker) copyHot(c *Snapshot, refs []chunkRef) error {
+	if t.inPause == 0 {
+		return nil
+	}
+	deadline := time.Now().Add(t.inPause)
+	var copied atomic.Int64
+	err := eachChunk(refs, copiers(), func(ref chunkRef, ch *chunk) error {
+		if !ch.meet(c) || !t.staysOpen(ch) || ch.whole != nil || !time.Now().Before(deadline) {
+			return nil
+		}
+		err := c.saveWhole(ref, ch, true)
+		if err == nil {
+			copied.Add(ref.region.chunkExtent(ref.index).Len)
+		}
+		if errors.Is(err, ErrOverBudget) {
+			return nil
+		}
+		return err
+	})
+	c.copiedHot = copied.Load()
+	return err
+}
+
+// eachChunk calls f for chunks, each while it is locked, on the caller's thread and threads-1 others. A thread
+// ends at its first error.
+func eachChunk(refs []chunkRef, threads int, f func(chunkRef, *chunk) error) error {
+	var next atomic.Int64
+	work := func() error {
+		for i := next.Add(1) - 1; i < int64(len(refs)); i = next.Add(1) - 1 {
+			ch := refs[i].chunk()
+			ch.mu.Lock()
+			err := f(refs[i], ch)
+			ch.mu.Unlock()
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	var others errgroup.Group
+	for range threads - 1 {
+		others.Go(work)
+	}
+	return errors.Join(work(), others.Wait())
+}
