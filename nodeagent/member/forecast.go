@@ -41,6 +41,7 @@ func (p pauseEstimate) with(w pausedWork, took time.Duration) pauseEstimate {
 type forecast struct {
 	budget time.Duration // of each pause
 	free   int64         // room for further copies, in bytes
+	copies int64         // room that the copies so far take, in bytes
 	waves  int64         // how many groups of guests are paused one after the other
 
 	atWorst    time.Duration // time for all copies at the slowest speeds
@@ -59,7 +60,7 @@ func newForecast(budget time.Duration, free int64, guests, atOnce int) *forecast
 // guest whose work could not be measured.
 func (f *forecast) add(w pausedWork) (*guestCut, pauseEstimate, error) {
 	if w.stored = w.bytes > f.free; !w.stored {
-		f.free -= w.bytes
+		f.free, f.copies = f.free-w.bytes, f.copies+w.bytes
 	}
 	if w.bytes <= smallBytes {
 		return nil, pauseEstimate{}, nil

@@ -76,6 +76,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		}
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
+	for _, g := range s.guests {
+		g.usage = usageOf(g)
+	}
 	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
 		if err := r.node.Lazy.AwaitOverlays(ctx, g, lazyPatience); err != nil {
 			return next, err
@@ -134,12 +137,17 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	if err != nil {
 		return next, err
 	}
-	// This is the last step, because whatever the guests write between it and the cut prolongs the
-	// pause.
+	trackers := s.trackers()
+	r.arming.Store(&trackers)
+	defer r.arming.Store(nil)
+	// These are the last steps, because whatever the guests write between them and the cut has to be protected again.
 	if err := s.arm(ctx, round.ModeLive); err != nil {
 		return next, err
 	}
 	if err := s.refuseLongPauses(ctx); err != nil { // for the disks that turned out to need a copy
+		return next, err
+	}
+	if err := w.study(ctx, s); err != nil {
 		return next, err
 	}
 	return preparedSession{s}, failpoint.Inject(ctx, failpoint.AgentAfterPrepare)

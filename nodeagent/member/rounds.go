@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -39,7 +40,8 @@ type Rounds struct {
 	cancel  context.CancelFunc       // makes the owner end
 	worker  *worker
 
-	done, total atomic.Uint64 // progress of persist, in bytes
+	done, total atomic.Uint64                      // progress of persist, in bytes
+	arming      atomic.Pointer[[]*capture.Tracker] // while prepare protects memory: whose
 
 	// Only the owner accesses these:
 	member  *round.Member
@@ -228,8 +230,18 @@ func (r *Rounds) classify(e round.Epoch, class fault.Class) {
 	}
 }
 
-// Progress returns how much of the guests' image is stored, and its size, in bytes.
-func (r *Rounds) Progress() (done, total uint64) { return r.done.Load(), r.total.Load() }
+// Progress implements guest.Rounds.
+func (r *Rounds) Progress() (done, total uint64) {
+	arming := r.arming.Load()
+	if arming == nil {
+		return r.done.Load(), r.total.Load()
+	}
+	for _, t := range *arming {
+		d, all := t.Progress()
+		done, total = done+uint64(d), total+uint64(all)
+	}
+	return done, total
+}
 
 // Call passes a coordinator's request to the state machine and waits for the answer.
 func (r *Rounds) Call(ctx context.Context, req round.Request) ([]byte, error) {

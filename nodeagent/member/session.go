@@ -60,6 +60,9 @@ type guestCut struct {
 
 	memory hashedMemory
 
+	tracking *tracking // nil unless its memory is captured live
+	usage    usage     // when the round began
+
 	disks   []guest.Disk // that the checkpoint contains
 	volumes []*volume    // memory first
 	devices []byte

@@ -85,12 +85,14 @@ func (n *Node) beginTracking(ctx context.Context, g *guest.Guest, pauseBudget ti
 		return nil, errors.Join(err, closeBlocks(blocks))
 	}
 	t := &tracking{holeMark: mark, budget: pauseBudget, relayed: link != nil}
+	_, vcpus := g.Owner().Size()
 	t.mu.Lock()
 	if t.relayed {
+		link.FD().SetThreads(int(vcpus))
 		link.Alone = func() error { return n.watch(t) }
 		t.tracker, err = n.Budget.TrackRelayed(g.Machine.PID(), blocks, link)
 	} else {
-		t.tracker, err = n.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend}, blocks)
+		t.tracker, err = n.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend, Threads: int(vcpus)}, blocks)
 	}
 	t.mu.Unlock()
 	if err != nil {

@@ -96,7 +96,7 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 		t, err := w.track(ctx, g.Guest, s.budget)
 		switch {
 		case err == nil:
-			mode = round.ModeLive
+			mode, g.tracking = round.ModeLive, t
 			g.volumes = append(g.volumes, &volume{
 				Volume: t.volume(g.Guest), mode: round.ModeLive, step: stepProtect, base: &t.base, instant: capture.Nothing{},
 			})

@@ -37,6 +37,7 @@ type worker struct {
 	shared    []basefile.File // see sharedFiles; nil until they are known
 	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
+	usage       map[string]usage // of each guest, when its last image was stored
 	storedBases map[repository.Ref]storedBase
 	leftOut     bool // the data plane may lack some peers; see leaveOutLost
 
@@ -51,7 +52,7 @@ type worker struct {
 
 func newWorker(r *Rounds) *worker {
 	return &worker{rounds: r, wake: make(chan struct{}, 1), asked: make(chan func()), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
-		storedBases: map[repository.Ref]storedBase{}}
+		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{}}
 }
 
 // hand queues actions. An Abandon takes effect at once. hand never blocks.
@@ -254,6 +255,9 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 			}
 		}
 		return err
+	}
+	for _, g := range s.guests {
+		w.estimateLoss(g)
 	}
 	payload, err := proto.Marshal(image)
 	if err != nil {

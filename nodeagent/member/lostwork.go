@@ -1,0 +1,87 @@
+package member
+
+import (
+	"context"
+	"time"
+
+	"fermata/nodeagent/capture"
+	"fermata/nodeagent/pacer"
+	"fermata/protocol/round"
+)
+
+// Mode auto may prolong a pause by these fractions of the pause budget and of the guests' own timeout.
+const (
+	budgetParts  = 10
+	timeoutParts = 4
+)
+
+// hotPause returns by how much the copy of a hot working set may prolong the pause of each of a node's guests.
+// They may be cut one after the other. At a barrier, all guests of the cluster would wait for each copy.
+func hotPause(o round.Options, guests int) time.Duration {
+	if o.Mode != round.ModeAuto || o.Cut == round.CutBarrier {
+		return 0
+	}
+	pause := o.PauseBudget / budgetParts
+	if o.GuestTimeout > 0 {
+		pause = min(pause, o.GuestTimeout/timeoutParts)
+	}
+	return pause / time.Duration(max(guests, 1))
+}
+
+// study looks for hot working sets in the memory that is captured live.
+func (w *worker) study(ctx context.Context, s *session) error {
+	a := capture.Allowance{Pause: hotPause(s.options, len(s.guests)), KeepBytes: s.forecast.copies}
+	return s.each(ctx, "protect", func(ctx context.Context, g *guestCut) error {
+		if g.tracking == nil {
+			return nil
+		}
+		return pacer.Background(func() error { return g.tracking.tracker.Study(ctx, a) })
+	})
+}
+
+// trackers returns the trackers of the guests that are captured live.
+func (s *session) trackers() (all []*capture.Tracker) {
+	for _, g := range s.guests {
+		if g.tracking != nil {
+			all = append(all, g.tracking.tracker)
+		}
+	}
+	return all
+}
+
+// usage is how long the threads of a guest have run, and how long they have waited for a processor.
+type usage struct{ ran, waited time.Duration }
+
+func usageOf(g *guestCut) (u usage) {
+	u.ran, u.waited = scheduled(g.Machine.PID())
+	return u
+}
+
+func (u usage) since(before usage) usage {
+	if u.ran < before.ran || u.waited < before.waited { // threads have ended
+		return usage{}
+	}
+	return usage{u.ran - before.ran, u.waited - before.waited}
+}
+
+// beyond returns how much longer the threads have waited than they do for the same work in calm times.
+func (u usage) beyond(calm usage) time.Duration {
+	usual := float64(u.ran) * float64(calm.waited) / float64(max(calm.ran, 1))
+	return max(u.waited-time.Duration(usual), 0)
+}
+
+// estimateLoss enters in a guest's report how much work it has lost since the round began. Write faults count
+// since the last report, because each checkpoint also causes those that track the writes after it.
+func (w *worker) estimateLoss(g *guestCut) {
+	now := usageOf(g)
+	crowded := now.since(g.usage).beyond(g.usage.since(w.usage[g.Spec.Name]))
+	w.usage[g.Spec.Name] = now
+	var faults time.Duration
+	if g.tracking != nil {
+		faults = g.tracking.tracker.TakeFaultWait()
+	}
+	_, vcpus := g.Owner().Size()
+	each := func(d time.Duration) uint64 { return uint64(d.Microseconds()) / uint64(max(vcpus, 1)) }
+	g.report.FaultWaitUs = each(faults)
+	g.report.LostUs = g.report.PauseUs + g.report.FaultWaitUs + each(crowded)
+}
