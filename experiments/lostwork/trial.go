@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"fermata/experiments/guests"
+	"fermata/experiments/labrun"
+	"fermata/experiments/peer"
+	"fermata/experiments/result"
+	"fermata/protocol/wait"
+)
+
+const (
+	mib       = 1 << 20
+	pageBytes = 4 << 10
+
+	systemMiB   = 192 // memory of a guest in addition to its load
+	reportEvery = 25 * time.Millisecond
+	bootBudget  = 10 * time.Minute
+
+	clusterName = "lost"
+)
+
+// load is what a guest does.
+type load struct {
+	order string // sequential or random
+	vcpus int
+}
+
+// trial measures one load with all methods.
+type trial struct {
+	options
+	load
+	note func(string, ...any)
+	rows map[string]*row // by method
+}
+
+func (t *trial) cmdline() string {
+	writer := guests.Writer{MiB: t.loadMiB, Threads: t.vcpus, Every: reportEvery, Ascending: t.order == sequential}
+	return guests.Cluster{Count: 1, Work: guests.RunDirty, Tick: time.Second, Writer: writer}.Cmdline(1)
+}
+
+// awaitLoad returns when the guest has rewritten its memory once.
+func (t *trial) awaitLoad(ctx context.Context, console string) error {
+	return labrun.Poll(ctx, bootBudget, "the guest's load to start", func() (bool, error) {
+		report, err := labrun.Load(console)
+		return report != nil && report.Written*pageBytes > uint64(t.loadMiB)*mib, err
+	})
+}
+
+// taken is what a method says about its own checkpoint.
+type taken struct {
+	PauseMS    float64 `json:"max_pause_ms"`
+	DurableMS  float64 `json:"durable_ms"`
+	EstimateMS float64 `json:"max_lost_ms"`
+	Guests     []struct {
+		Faults      int     `json:"write_faults"`
+		FaultWaitMS float64 `json:"fault_wait_ms"`
+	} `json:"guests"`
+}
+
+// measure adds one checkpoint to the row of a method.
+func (t *trial) measure(ctx context.Context, method, console string, take func() (taken, error)) error {
+	var said taken
+	l, err := disturb(ctx, console, t.calm, func() (err error) {
+		said, err = take()
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", method, err)
+	}
+	t.note("%s, %d vCPUs, %s: lost %s of %.0f MiB/s, slowest %.2f; %+v",
+		t.order, t.vcpus, method, l.lost.Round(time.Millisecond), l.usual/mib, l.slowest, said)
+	if t.rows[method] == nil {
+		t.rows[method] = &row{Order: t.order, VCPUs: t.vcpus, Method: method, LoadMiB: t.loadMiB}
+	}
+	t.rows[method].add(l, said)
+	return nil
+}
+
+// fermata measures Fermata's modes in turns, with one guest.
+func (t *trial) fermata(ctx context.Context) (err error) {
+	lab, err := labrun.NewScratchOf(ctx, t.scratch, name, 1, func(l *labrun.Lab) { l.Fermata = t.binary })
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lab.End()) }()
+	kernel, initrd := guests.ImageFiles(t.guestDir)
+	spec := fmt.Sprintf("name: %s\nguests:\n  - {name: %s, accel: %s, machine: %s, cpu: %s, vcpus: %d, memory: %dMiB,\n"+
+		"     kernel: %q, initrd: %q, cmdline: %q}\n",
+		clusterName, guests.Name(1), peer.Accel, peer.Machine, peer.CPU, t.vcpus, t.loadMiB+systemMiB,
+		kernel, initrd, t.cmdline())
+	if err := lab.Bring(ctx, clusterName, spec); err != nil {
+		return err
+	}
+	console := filepath.Join(lab.Dir, "nodes", "n1", "state", "guests", clusterName+"."+guests.Name(1), "console.log")
+	if err := t.awaitLoad(ctx, console); err != nil {
+		return err
+	}
+	checkpoint := func(mode string) (said taken, err error) {
+		if mode == none {
+			return said, wait.For(ctx, 2*t.calm)
+		}
+		err = lab.Command(ctx, io.Discard, &said, "checkpoint", clusterName, "--mode", mode, "-o", "json")
+		return said, err
+	}
+	modes := t.modes()
+	for round := range t.n {
+		for i := range modes {
+			mode := modes[(i+round)%len(modes)]
+			if err := t.measure(ctx, mode, console, func() (taken, error) { return checkpoint(mode) }); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// qemu measures QEMU's background snapshot.
+func (t *trial) qemu(ctx context.Context) (err error) {
+	dir, err := os.MkdirTemp(t.scratch, "fermata-peer-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	kernel, initrd := guests.ImageFiles(t.guestDir)
+	p, err := peer.Start(ctx, peer.Config{
+		Program: result.QEMU, Dir: dir, MemoryMiB: t.loadMiB + systemMiB, RAM: peer.AnonymousRAM,
+		Kernel: kernel, Initrd: initrd, Cmdline: t.cmdline(), Devices: []string{"-smp", strconv.Itoa(t.vcpus)},
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, p.End()) }()
+	if err := t.awaitLoad(ctx, p.Console); err != nil {
+		return err
+	}
+	for i := range t.peerN {
+		err := t.measure(ctx, background, p.Console, func() (taken, error) {
+			said, err := p.BackgroundSnapshot(ctx, filepath.Join(dir, strconv.Itoa(i), "ram"))
+			return taken{PauseMS: result.Milliseconds(said.Pause), DurableMS: result.Milliseconds(said.Durable)}, err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
