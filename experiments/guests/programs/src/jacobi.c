@@ -1,12 +1,13 @@
 /* jacobi relaxes the heat equation on an N x N grid with MPI.
  *
- *	jacobi [-o CONSOLE] [-r RESULT] N ITERATIONS EVERY
+ *	jacobi [-o CONSOLE] [-r RESULT] [-s STOP] N ITERATIONS EVERY
  *
  * Rows are split among the ranks. Each iteration exchanges halo rows with the
  * neighbours and finds the largest change with a reduction over all ranks, so
  * one lost or doubled message of the network below shows as a hang or as another
  * result. Every EVERY iterations rank 0 writes an MPI-ITER line, at the end
- * MPI-DONE, to the console and again to the file RESULT.
+ * MPI-DONE, to the console and again to the file RESULT. If rank 0 finds the file
+ * STOP when an MPI-ITER line is due, that iteration is the last.
  *
  * The checksum is bitwise the same for any number of ranks: a point's new value
  * depends on its four neighbours alone, the residual is a maximum (max has no
@@ -19,6 +20,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
 struct grid {
 	long n;			/* points a side, boundary excluded */
@@ -187,7 +189,7 @@ int main(int argc, char **argv)
 	int rank, ranks, arg = 1;
 	double residual = 0.0;
 
-	const char *console = NULL, *result = NULL;
+	const char *console = NULL, *result = NULL, *stop = NULL;
 
 	MPI_Init(&argc, &argv);
 	for (; argc > arg + 1 && argv[arg][0] == '-'; arg += 2) {
@@ -195,11 +197,13 @@ int main(int argc, char **argv)
 			console = argv[arg + 1];
 		else if (strcmp(argv[arg], "-r") == 0)
 			result = argv[arg + 1];
+		else if (strcmp(argv[arg], "-s") == 0)
+			stop = argv[arg + 1];
 		else
 			break;
 	}
 	if (argc != arg + 3) {
-		fprintf(stderr, "usage: jacobi [-o CONSOLE] [-r RESULT] N ITERATIONS EVERY\n");
+		fprintf(stderr, "usage: jacobi [-o CONSOLE] [-r RESULT] [-s STOP] N ITERATIONS EVERY\n");
 		return 2;
 	}
 	g.n = positive(argv[arg], "grid size");
@@ -225,6 +229,10 @@ int main(int argc, char **argv)
 		residual = largest_of_all(relax(&g));
 		if (i % every != 0 || i == iterations)
 			continue;
+		if (stop != NULL && largest_of_all(rank == 0 && access(stop, F_OK) == 0) > 0.0) {
+			iterations = i;
+			break;
+		}
 		uint64_t sum = checksum_of_all(&g);
 		if (rank == 0)
 			line_say("MPI-ITER iteration=%ld residual=%a checksum=%016llx uptime=%.3f",
