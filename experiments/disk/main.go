@@ -12,6 +12,8 @@
 // latency does not, because its clock stops. savevm copies no disk data, and blockdev-backup saves no
 // memory.
 //
+// With -loaded, each guest takes only that checkpoint, several times.
+//
 // The speed of a machine drifts, which looks like a difference between cells. With -turns, the guests
 // of all cells stay alive and are checkpointed in turn.
 package main
@@ -50,6 +52,7 @@ var arms = []string{armLive, armStop, armSaveVM, armBackup, armFilter}
 type options struct {
 	n, repeats int
 	turns      int   // rounds of byTurns; 0: one guest after the other
+	loaded     int   // number of loaded checkpoints, in place of all others; 0: one of each kind
 	sizes      []int // MiB that the guest writes to all disks together, ascending
 	disks      []int // numbers of disks, ascending
 	arms       []string
@@ -66,6 +69,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.IntVar(&o.n, "n", 3, "number of rounds, each with one guest for every cell")
 	fs.IntVar(&o.repeats, "repeats", 10, "number of incremental live checkpoints of each guest")
 	fs.IntVar(&o.turns, "turns", 0, "instead, run all live guests at once and take this `number` of incremental checkpoints by turns")
+	fs.IntVar(&o.loaded, "loaded", 0, "instead, take only this `number` of checkpoints under load")
 	sizes := fs.String("sizes", "0,256,1024,4096", "`MiB` that the guest writes to all disks together, ascending")
 	disks := fs.String("disks", "1,2,4", "`numbers` of disks, ascending; the peers have only the first")
 	chosen := fs.String("arms", strings.Join(arms, ","), "`ways` to capture disks")
@@ -84,6 +88,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		if o.turns < 0 {
 			errs = append(errs, fmt.Errorf("-turns %d: want 0 or more", o.turns))
+		}
+		if o.loaded < 0 || o.loaded > 0 && (o.turns > 0 || slices.Contains(o.sizes, 0)) {
+			errs = append(errs, fmt.Errorf("-loaded %d: want 0, or more with -sizes above 0 and without -turns", o.loaded))
 		}
 		if o.turns > 0 {
 			*chosen = armLive
@@ -111,7 +118,7 @@ func ascending(flag, list string, least, most int) (numbers []int, err error) {
 
 // cells returns the guests of one round.
 func (o options) cells() (cells []cell) {
-	if slices.Contains(o.arms, armLive) {
+	if slices.Contains(o.arms, armLive) && o.loaded == 0 {
 		cells = append(cells, cell{Arm: armLive})
 	}
 	for i, disks := range o.disks {

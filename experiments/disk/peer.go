@@ -72,7 +72,7 @@ func (x *experiment) withQEMU(ctx context.Context, c cell) (err error) {
 	case armBackup:
 		return x.measure(ctx, c, p.DiskGuest, p.backUp)
 	default:
-		return x.measureLoaded(ctx, x.rows.row(c, loaded), p.DiskGuest, func(ctx context.Context, r *row) error {
+		return x.repeatLoaded(ctx, x.rows.row(c, loaded), p.DiskGuest, func(ctx context.Context, r *row) error {
 			return p.filter(ctx, r, x.period())
 		})
 	}

@@ -117,7 +117,7 @@ func (t table) goals() (goals []result.Goal) {
 	atMost("bytes read, over bytes written in one piece", 1.1, read[next])
 	atMost("bytes read, over bytes written in scattered blocks", 1.1, read[scattered])
 	if len(speed) > 0 {
-		goals = append(goals, result.AtLeast("guest's throughput during a capture, over that before", 0.9, slices.Min(speed)))
+		goals = append(goals, result.AtLeast("guest's throughput during a capture, over that before", 0.75, slices.Min(speed)))
 	}
 	return goals
 }

@@ -34,6 +34,9 @@ func (x *experiment) trial(ctx context.Context, c cell) error {
 
 // measure lets a new guest write, and takes all its checkpoints.
 func (x *experiment) measure(ctx context.Context, c cell, g labrun.DiskGuest, take takeFunc) error {
+	if x.loaded > 0 {
+		return x.repeatLoaded(ctx, x.rows.row(c, loaded), g, take)
+	}
 	after := func(command, checkpoint string) error {
 		if _, err := g.Run(ctx, command); err != nil {
 			return err
@@ -103,6 +106,16 @@ func (o options) period() time.Duration {
 		return time.Second / 20
 	}
 	return time.Second
+}
+
+// repeatLoaded calls measureLoaded as often as the options say, and at least once.
+func (x *experiment) repeatLoaded(ctx context.Context, r *row, g labrun.DiskGuest, take takeFunc) error {
+	for range max(x.loaded, 1) {
+		if err := x.measureLoaded(ctx, r, g, take); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // measureLoaded fills the disks, and measures the guest's requests before, during and after a checkpoint.

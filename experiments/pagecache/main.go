@@ -2,7 +2,8 @@
 // repeats the measurement of Park, Egger and Lee (VEE 2011) with a Debian guest.
 //
 // Each subject boots its own guest and runs the same workloads in it, one after the other. After
-// each workload it takes full checkpoints, with nothing stored before.
+// each workload, the subjects take turns at full checkpoints, with nothing stored before. They write
+// to the local disk, and to a file system on it whose writes are as slow as the paper's disk.
 //
 // The guest keeps its page cache from one workload to the next. QEMU's methods save only memory.
 // Fermata also stores the overlay and the boot files, and either the hashes of the base image or,
@@ -20,10 +21,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
+	"time"
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
+	"fermata/vmm/undo"
 )
 
 const name = "pagecache"
@@ -33,6 +37,7 @@ func main() { os.Exit(result.Main(name, run)) }
 type options struct {
 	n         int
 	memoryMiB int
+	rateMB    int
 	workloads []workload
 	json      bool
 	guestDir  string
@@ -59,13 +64,25 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	quick := fs.Bool("quick", false, "copy a small tree in a small guest: shows that the experiment works, but measures little")
 	fs.IntVar(&o.n, "n", 3, "number of checkpoints for each row")
 	fs.IntVar(&o.memoryMiB, "memory", 1024, "`MiB` of the guest's memory")
+	fs.IntVar(&o.rateMB, "rate", 100, "`MB` that the slow storage writes in a second")
+	chosen := fs.String("workloads", "copy,database", "`list` of workloads: boot, copy, compile, database")
 	tree := fs.String("tree", "/usr", "`directory` that the guest copies")
 	programs := fs.String("programs", "zpipe minigzip", "`targets` that the guest compiles; all: eight programs")
 	dbMiB := fs.Int("database", 64, "`MiB` that the guest writes to its database")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", "/var/tmp", "`directory` for all files, on a disk")
 	o.json, err = result.ParseFlags(fs, args, func() error {
-		o.workloads = workloads(*tree, *programs, *dbMiB)
+		all := workloads(*tree, *programs, *dbMiB)
+		for name := range strings.SplitSeq(*chosen, ",") {
+			i := slices.IndexFunc(all, func(w workload) bool { return w.name == name })
+			if i < 0 || slices.Contains(o.workloads, all[i]) {
+				return fmt.Errorf("-workloads %s: want some of boot, copy, compile and database, each once", *chosen)
+			}
+			o.workloads = append(o.workloads, all[i])
+		}
+		if o.rateMB < 1 {
+			return fmt.Errorf("-rate %d: want 1 or more", o.rateMB)
+		}
 		if *quick {
 			o.n, o.memoryMiB, o.workloads = 1, 256, workloads("/usr/bin", "", 0)[1:2]
 		}
@@ -85,10 +102,27 @@ const (
 	references   = "fermata"
 )
 
-// row holds the measurements of one method after one workload.
+// Names of the storages in the result.
+const (
+	local = "local"
+	slow  = "slow"
+)
+
+// arm is a method and the storage to which it writes.
+type arm struct {
+	Method  string `json:"method"`
+	Storage string `json:"storage"`
+}
+
+var arms = []arm{
+	{stopAndCopy, local}, {background, local}, {noReferences, local}, {references, local},
+	{stopAndCopy, slow}, {references, slow},
+}
+
+// row holds the measurements of one arm after one workload.
 type row struct {
-	Workload string  `json:"workload"`
-	Method   string  `json:"method"`
+	Workload string `json:"workload"`
+	arm
 	CacheMiB float64 `json:"cache_mib"` // the guest's page cache
 
 	StoredMiB result.Sample `json:"stored_mib"` // QEMU stores only memory; Fermata also stores the overlay
@@ -103,14 +137,15 @@ type row struct {
 // experiment has the files that all subjects use, and their results.
 type experiment struct {
 	options
-	dir  string
-	base string // the Debian image
-	rows []row
-	note func(format string, args ...any)
+	steps undo.Stack // ends the subjects, and removes their files
+	dir   string
+	base  string // the Debian image
+	rows  []row
+	note  func(format string, args ...any)
 }
 
-func (x *experiment) row(w workload, method string) *row {
-	return &x.rows[slices.IndexFunc(x.rows, func(r row) bool { return r.Workload == w.name && r.Method == method })]
+func (x *experiment) row(w workload, a arm) *row {
+	return &x.rows[slices.IndexFunc(x.rows, func(r row) bool { return r.Workload == w.name && r.arm == a })]
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
@@ -131,35 +166,35 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if x.dir, err = os.MkdirTemp(x.scratch, "fermata-pagecache-files-"); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(x.dir)) }()
+	x.steps.Add(func(context.Context) error { return os.RemoveAll(x.dir) })
+	defer func() { err = errors.Join(err, x.steps.Run(ctx, time.Minute)) }()
 	for _, w := range x.workloads {
-		for _, method := range []string{stopAndCopy, background, noReferences, references} {
-			x.rows = append(x.rows, row{Workload: w.name, Method: method})
+		for _, a := range arms {
+			x.rows = append(x.rows, row{Workload: w.name, arm: a})
 		}
 	}
-	if err := x.measureQEMU(ctx); err != nil {
-		return fmt.Errorf("plain QEMU: %w", err)
-	}
-	for _, method := range []string{references, noReferences} {
-		if err := x.measureFermata(ctx, method); err != nil {
-			return fmt.Errorf("%s: %w", method, err)
-		}
+	if err := x.measure(ctx); err != nil {
+		return err
 	}
 	doc.Rows, doc.Goals = x.rows, x.goals()
 	return doc.Print(stdout, x.json, columns())
 }
 
-// goals are the savings of Park, Egger and Lee. They apply where the page cache is more than half of
-// what stop-and-copy stores.
+// goals on slow storage are the savings of Park, Egger and Lee. They apply where the page cache is
+// more than half of what stop-and-copy stores.
 func (x *experiment) goals() (goals []result.Goal) {
 	for _, w := range x.workloads {
-		ours, plain, qemu := x.row(w, references), x.row(w, noReferences), x.row(w, stopAndCopy)
-		if 2*qemu.CacheMiB > qemu.StoredMiB.Median() {
-			goals = append(goals,
-				result.AtMost(w.name+": bytes, over those of stop-and-copy", 0.19, ours.StoredMiB.Median()/qemu.StoredMiB.Median()),
-				result.AtMost(w.name+": time until durable, over that of stop-and-copy", 0.26, ours.DurableS.Median()/qemu.DurableS.Median()))
+		atMost := func(what string, limit float64, ours, theirs result.Sample) {
+			goals = append(goals, result.AtMost(w.name+": "+what, limit, ours.Median()/theirs.Median()))
 		}
-		goals = append(goals, result.AtMost(w.name+": restart, over that without references", 1, ours.RestartS.Median()/plain.RestartS.Median()))
+		ours, qemu := x.row(w, arm{references, local}), x.row(w, arm{stopAndCopy, local})
+		if 2*qemu.CacheMiB > qemu.StoredMiB.Median() {
+			atMost("bytes, over those of stop-and-copy", 0.19, ours.StoredMiB, qemu.StoredMiB)
+			atMost("time on slow storage, over that of stop-and-copy", 0.26,
+				x.row(w, arm{references, slow}).DurableS, x.row(w, arm{stopAndCopy, slow}).DurableS)
+			atMost("time on the local disk, over that of stop-and-copy", 0.7, ours.DurableS, qemu.DurableS)
+		}
+		atMost("restart, over that without references", 1, ours.RestartS, x.row(w, arm{noReferences, local}).RestartS)
 	}
 	return goals
 }
@@ -168,6 +203,7 @@ func columns() []result.Column[row] {
 	return []result.Column[row]{
 		{Name: "AFTER", Cell: func(r row) string { return r.Workload }},
 		{Name: "METHOD", Cell: func(r row) string { return r.Method }},
+		{Name: "STORAGE", Cell: func(r row) string { return r.Storage }},
 		{Name: "CACHE MiB", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.CacheMiB) }},
 		{Name: "STORED MiB", Cell: func(r row) string { return r.StoredMiB.String() }},
 		{Name: "DURABLE s", Cell: func(r row) string { return r.DurableS.String() }},
