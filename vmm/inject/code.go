@@ -42,7 +42,7 @@ const (
 	maxVDSO = 1 << 20
 
 	maxCode  = 256 << 20 // how much of a process's code we search at most, bytes
-	codeRead = 1 << 20   // how much of it we read at a time, bytes
+	codeRead = 64 << 10  // how much of it we read at a time, bytes; glibc has all in its first 100 KiB
 )
 
 // findCode finds the code that we need in a running process. The vDSO (vdso(7)) always
@@ -86,7 +86,7 @@ func searchCode(pid int, maps []byte) (c code, err error) {
 		case s.writable:
 			c.writable = append(c.writable, s)
 		case !s.code:
-		case strings.Contains(name, "/libc"):
+		case strings.Contains(name, "/libc.so"), strings.Contains(name, "/libc-"): // not libcap, libcrypto and so on
 			libraries = append(libraries, s)
 		default:
 			others = append(others, s)
