@@ -101,9 +101,9 @@ func (rd *Reader) learnPacks(ctx context.Context, ids []pack.ID) (map[pack.ID]er
 		return nil, nil
 	}
 	// Growing the index pack by pack would take longer than to fill it.
-	const usualObjects = 1 << 14
+	const usualObjects, firstPacks, growth = 1 << 14, 8, 4
 	if have, more := rd.Index.Len(), len(ids)*usualObjects; have+more > g.room {
-		g.room = max(2*have, have+more)
+		g.room = max(have+more, min(max(growth*have, firstPacks*usualObjects), len(rd.Packs)*usualObjects), have*5/4)
 		rd.Index.Reserve(g.room - have)
 	}
 	failed, err := rd.addPacks(ctx, ids)

@@ -35,6 +35,7 @@ type builder struct {
 	loading api.DiskLoading
 	secret  []byte // from which the keys in a new seed follow
 	updates *reporter
+	devices []byte // of image; nil until readDevices has succeeded
 
 	tracked  *member.Restored // nil unless the writes to restored memory are tracked
 	launched *qemu.Machine    // the guest's, once launchIn has started it
@@ -158,7 +159,9 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	}
 	cfg := k.machineConfig(g, disks, cards, memDir)
 	if b.image != nil {
-		cfg = cfg.Like(b.saved)
+		if cfg = cfg.Like(b.saved); b.lazyMemory() {
+			cfg = cfg.WithFilesOf(b.saved)
+		}
 		if cfg.Incoming = true; b.copied {
 			cfg = cfg.NewGeneration()
 		}

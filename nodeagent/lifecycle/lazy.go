@@ -39,6 +39,7 @@ func (b *builder) launchLazily(ctx context.Context, memDir string) error {
 	go func() {
 		var err error
 		dir, err = b.keeper.Lazy.ServeMemory(ctx, b.guest, job)
+		_ = b.readDevices(ctx) // restore tries again
 		served <- err
 	}()
 	err = b.launchIn(ctx, memDir)

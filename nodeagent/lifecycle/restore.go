@@ -53,17 +53,12 @@ func (b *builder) restore(ctx context.Context) error {
 	if err := b.track(ctx); err != nil {
 		b.keeper.Host.Log.Info("the next checkpoint reads all memory of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
-	devices := storage.Find(b.image, storage.KindDevices, storage.KindDevices)
-	if devices == nil {
-		return fault.New(fault.Corrupt, "image of guest %s has no device state", g.Spec.Name)
-	}
-	state, err := b.readBytes(ctx, devices, maxDeviceState)
-	if err != nil {
-		return fmt.Errorf("read device state: %w", err)
+	if err := b.readDevices(ctx); err != nil {
+		return err
 	}
 	var loaded vmm.Loaded
-	err = b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
-		loaded, err = g.Machine.LoadDevices(ctx, state)
+	err := b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
+		loaded, err = g.Machine.LoadDevices(ctx, b.devices)
 		return err
 	})
 	if err != nil {
@@ -74,6 +69,21 @@ func (b *builder) restore(ctx context.Context) error {
 		b.keeper.Host.Log.Info("the next checkpoint reads all disks of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
 	return b.injectRecorded(ctx)
+}
+
+// readDevices sets b.devices, unless it is set.
+func (b *builder) readDevices(ctx context.Context) (err error) {
+	if b.devices != nil {
+		return nil
+	}
+	obj := storage.Find(b.image, storage.KindDevices, storage.KindDevices)
+	if obj == nil {
+		return fault.New(fault.Corrupt, "image of guest %s has no device state", b.guest.Spec.Name)
+	}
+	if b.devices, err = b.readBytes(ctx, obj, maxDeviceState); err != nil {
+		return fmt.Errorf("read device state: %w", err)
+	}
+	return nil
 }
 
 // track begins to track the writes to memory that has just been restored, if the guest's checkpoints are live. An

@@ -84,6 +84,8 @@ type Config struct {
 	SavedGap cpuid.Gap `json:"saved_gap,omitzero"`
 	Hidden   []string  `json:"hidden,omitempty"`
 
+	digests *bootDigests // see WithFilesOf; nil: Fingerprint reads the files
+
 	MemoryBytes uint64 `json:"memory_bytes"` // a multiple of 1 MiB, at least minMemory
 	VCPUs       int    `json:"vcpus"`
 

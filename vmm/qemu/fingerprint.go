@@ -49,13 +49,9 @@ type Fingerprint struct {
 func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 	c = c.withDefaults()
 	c.Accel, _ = resolveAccel(c.Accel)
-	kernel, err := fileDigest(c.Kernel)
+	files, err := c.hashBootFiles()
 	if err != nil {
-		return Fingerprint{}, fmt.Errorf("hash kernel: %w", err)
-	}
-	initrd, err := fileDigest(c.Initrd)
-	if err != nil {
-		return Fingerprint{}, fmt.Errorf("hash initrd: %w", err)
+		return Fingerprint{}, err
 	}
 	return Fingerprint{
 		QEMU:         info.Version.String(),
@@ -67,10 +63,35 @@ func (c Config) Fingerprint(info probe.Info) (Fingerprint, error) {
 		MemoryBytes:  c.MemoryBytes,
 		Devices:      append(c.devices(), c.flashEntries()...),
 		GenerationID: c.GenerationID,
-		KernelSHA256: kernel,
-		InitrdSHA256: initrd,
+		KernelSHA256: files.kernel,
+		InitrdSHA256: files.initrd,
 		Cmdline:      c.Cmdline,
 	}, nil
+}
+
+// bootDigests are the digests of a kernel and an initrd.
+type bootDigests struct{ kernel, initrd string }
+
+// WithFilesOf returns c for a Kernel and an Initrd that are verified copies of those of a saved machine. Launch then
+// does not hash them, which would take a third as long as QEMU's start.
+func (c Config) WithFilesOf(saved Fingerprint) Config {
+	if (c.Kernel == "") == (saved.KernelSHA256 == "") && (c.Initrd == "") == (saved.InitrdSHA256 == "") {
+		c.digests = &bootDigests{saved.KernelSHA256, saved.InitrdSHA256}
+	}
+	return c
+}
+
+func (c Config) hashBootFiles() (d bootDigests, err error) {
+	if c.digests != nil {
+		return *c.digests, nil
+	}
+	if d.kernel, err = fileDigest(c.Kernel); err != nil {
+		return d, fmt.Errorf("hash kernel: %w", err)
+	}
+	if d.initrd, err = fileDigest(c.Initrd); err != nil {
+		return d, fmt.Errorf("hash initrd: %w", err)
+	}
+	return d, nil
 }
 
 // Compatible returns nil if a guest saved on d can be restarted on host. Otherwise
