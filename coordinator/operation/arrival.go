@@ -19,8 +19,9 @@ import (
 const stepArrive = "load-memory"
 
 const (
-	// Pauses between two questions to the nodes. They grow, so that the answer is never late by much more than a tenth.
-	firstLook   = 20 * time.Millisecond
+	// Pauses between two questions to the nodes, which take processor time from guests that have just begun to run. They
+	// grow, so that a late answer is not late by much more than a tenth.
+	firstLook   = 100 * time.Millisecond
 	longestLook = 2 * time.Second
 
 	// arrivalPatience is how long a command waits for memory of which nothing more arrives.

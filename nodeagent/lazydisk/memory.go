@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"time"
 
 	"fermata/nodeagent/filler"
@@ -18,7 +20,7 @@ import (
 )
 
 // memoryEvery takes the place of syncEvery while memory is arriving. A guest stands still without the filler.
-const memoryEvery = 40 * time.Millisecond
+const memoryEvery = 80 * time.Millisecond
 
 // ServeMemory has the filler prepare to fill the memory of a guest that is about to be launched. It returns the
 // directory of the job, for pager.Target.
@@ -165,7 +167,8 @@ func (d *Disks) Link(ctx context.Context, g *guest.Guest) (*pager.Link, error) {
 
 // finishAll ends the jobs of all guests whose memory has arrived.
 func (d *Disks) finishAll(ctx context.Context) {
-	if d.last.Load().idle() {
+	arrived := func(r filler.Report) bool { return r.Complete && r.Disk == "" }
+	if !slices.ContainsFunc(slices.Collect(maps.Values(d.last.Load().reports)), arrived) {
 		return
 	}
 	for _, c := range d.cfg.Host.Clusters() {

@@ -135,10 +135,31 @@ func (s *Server) fill(ctx context.Context) {
 		s.writeTouched(touched)
 	})
 	defer time.AfterFunc(touchedWithin, save).Stop()
+	s.awaitCalm(ctx)
 	if wait.Until(ctx, retryPause, func() (bool, error) { return s.loadRest(ctx), nil }) == nil {
 		save()
 		s.fd.Stop()
 	}
+}
+
+// A guest that has just been restored faults in quick succession. The background begins when there was no fault for
+// calmFor, and at the latest after headStart.
+const (
+	calmFor   = 60 * time.Millisecond
+	headStart = 400 * time.Millisecond
+)
+
+func (s *Server) awaitCalm(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, headStart)
+	defer cancel()
+	before := int64(-1)
+	_ = wait.Until(ctx, calmFor, func() (bool, error) { // its end is no error
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		calm := s.account.Faults == before || s.account.missing == 0
+		before = s.account.Faults
+		return calm, nil
+	})
 }
 
 // loadRest tries once to load each piece that is missing, and reports whether all has arrived.

@@ -19,7 +19,7 @@ const (
 	// maxTouched limits the list to 64 MiB of small pages.
 	maxTouched = 256
 	// aheadBytes is how much of the list is read while QEMU starts, and waits in memory until then.
-	aheadBytes = 16 << 20
+	aheadBytes = 32 << 20
 	// maxLists is how many lists a node keeps.
 	maxLists = 1024
 )
@@ -49,8 +49,10 @@ func (s *Server) loadTouched(ctx context.Context, list []place) {
 	for _, u := range ahead {
 		_, _ = s.put(u.place, 1, s.blocks[u.block].unit(u.unit).Off, u.data)
 	}
-	for _, p := range list {
-		s.source.Pace(ctx, 0, func() { _, _ = s.load(ctx, p, 1) })
+	for _, p := range list { // without rests, because the guest is about to wait for them
+		if _, err := s.load(ctx, p, 1); err != nil || ctx.Err() != nil {
+			return
+		}
 	}
 }
 
