@@ -242,7 +242,7 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 	if len(req.Images) == 0 && len(storedBases(req)) == 0 {
 		return s, nil
 	}
-	s.Packs, s.Cache = req.Packs, &k.rewinding
+	s.Packs, s.Cache, s.Guests = req.Packs, &k.rewinding, len(req.Guests)
 	if s.Repository, err = k.Storage.Within(ctx); err != nil { // ends with ctx, so that a hang does not block the cluster's turn
 		return rewind.Source{}, err
 	}

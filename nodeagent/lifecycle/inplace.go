@@ -43,7 +43,7 @@ func (k *Keeper) survey(
 		return nil, err
 	}
 	kept := &keptGuest{Guest: g}
-	if kept.devices, err = source.Reader.ReadBytes(ctx, ref, maxDeviceState); err != nil {
+	if kept.devices, err = source.ReadBytes(ctx, ref, maxDeviceState); err != nil {
 		return nil, fmt.Errorf("read device state: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)

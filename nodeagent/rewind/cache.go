@@ -1,6 +1,7 @@
 package rewind
 
 import (
+	"context"
 	"maps"
 	"sync"
 	"time"
@@ -10,8 +11,9 @@ import (
 )
 
 const (
-	// cachedLeaves take 128 MiB.
-	cachedLeaves = 64
+	// A Cache holds at most guestBytes for each guest of the rollback that adds to it, and never more than mostBytes.
+	guestBytes = 128 << 20
+	mostBytes  = 1 << 30
 	// leafLasts is how long a leaf stays after its last use. Experiments roll back every few seconds.
 	leafLasts = 20 * time.Second
 	// verifiedLasts is how long an image counts as readable after all its pages were verified.
@@ -19,12 +21,13 @@ const (
 )
 
 // Cache makes repeated rollbacks to one checkpoint fast. It keeps verified leaves, because a guest changes much the
-// same parts each time, and remembers which images were verified. The zero value is empty.
+// same parts each time, and small objects. It remembers which images were verified. The zero value is empty.
 //
 // Concurrency: safe for use by several goroutines.
 type Cache struct {
 	mu       sync.Mutex
 	leaves   map[object.ID]*cachedLeaf    // guarded by mu
+	bytes    int                          // of leaves; guarded by mu
 	verified map[repository.Ref]time.Time // guarded by mu
 }
 
@@ -33,39 +36,80 @@ type cachedLeaf struct {
 	expiry *time.Timer
 }
 
+// get returns the size bytes with an ID, or nil.
+func (c *Cache) get(id object.ID, size int64) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	cached := c.leaves[id]
+	if cached == nil || int64(len(cached.data)) != size {
+		return nil
+	}
+	cached.expiry.Reset(leafLasts)
+	return cached.data
+}
+
+// takes reports whether the Cache has room in a rollback of so many guests. A full Cache takes nothing more: a rollback
+// reads its leaves in a circle, so each would push out one that is needed.
+func (c *Cache) takes(size int64, guests int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return int64(c.bytes)+size <= int64(min(max(guests, 1)*guestBytes, mostBytes))
+}
+
+// put adds data that nobody will change.
+func (c *Cache) put(id object.ID, data []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leaves[id] != nil {
+		return
+	}
+	if c.leaves == nil {
+		c.leaves = map[object.ID]*cachedLeaf{}
+	}
+	cached := &cachedLeaf{data: data}
+	cached.expiry = time.AfterFunc(leafLasts, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.leaves[id] == cached { // get may have reset the timer as it expired
+			delete(c.leaves, id)
+			c.bytes -= len(data)
+		}
+	})
+	c.leaves[id], c.bytes = cached, c.bytes+len(data)
+}
+
 // leaf returns the content of a leaf, which is as long as spare. If the Cache lacks it, read gets spare or a new
-// buffer. A full Cache takes no further leaves: a rollback reads them in a circle, so each would push out one that is
-// needed.
-func (c *Cache) leaf(id object.ID, spare []byte, read func(into []byte) error) ([]byte, error) {
+// buffer.
+func (s Source) leaf(id object.ID, spare []byte, read func(into []byte) error) ([]byte, error) {
 	if id.IsZero() {
 		clear(spare)
 		return spare, nil
 	}
-	c.mu.Lock()
-	cached, full := c.leaves[id], len(c.leaves) >= cachedLeaves
-	c.mu.Unlock()
-	switch {
-	case cached != nil && len(cached.data) == len(spare):
-		cached.expiry.Reset(leafLasts)
-		return cached.data, nil
-	case cached != nil || full:
+	size := int64(len(spare))
+	if data := s.Cache.get(id, size); data != nil {
+		return data, nil
+	}
+	if !s.Cache.takes(size, s.Guests) {
 		return spare, read(spare)
 	}
-	data := make([]byte, len(spare))
+	data := make([]byte, size)
 	if err := read(data); err != nil {
 		return nil, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.leaves == nil {
-		c.leaves = map[object.ID]*cachedLeaf{}
-	}
-	c.leaves[id] = &cachedLeaf{data, time.AfterFunc(leafLasts, func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.leaves, id)
-	})}
+	s.Cache.put(id, data)
 	return data, nil
+}
+
+// ReadBytes is repository.Reader.ReadBytes through the Cache. The caller must not change the result.
+func (s Source) ReadBytes(ctx context.Context, ref repository.Ref, most int64) ([]byte, error) {
+	if data := s.Cache.get(ref.ID, ref.Size); data != nil && ref.Size <= most {
+		return data, nil
+	}
+	data, err := s.Reader.ReadBytes(ctx, ref, most)
+	if err == nil && s.Cache.takes(ref.Size, s.Guests) {
+		s.Cache.put(ref.ID, data)
+	}
+	return data, err
 }
 
 // NoteVerified notes that all pages of an image have just been verified.

@@ -27,8 +27,11 @@ func (p *Plan) eachLeaf(ctx context.Context, t *target, parts extent.Set, use fu
 			leaf := leafOf(i, t.origin.Ref.Size)
 			spare := buffers.Get().(*buffer)
 			defer buffers.Put(spare)
-			data, err := p.source.Cache.leaf(t.origin.Leaves[i], spare[:leaf.Len], func(into []byte) error {
-				_, err := t.image.ReadAt(ctx, into, leaf.Off)
+			data, err := p.source.leaf(t.origin.Leaves[i], spare[:leaf.Len], func(into []byte) error {
+				image, err := t.open(ctx, p.source.Reader)
+				if err == nil {
+					_, err = image.ReadAt(ctx, into, leaf.Off)
+				}
 				return err
 			})
 			if err != nil || use == nil {

@@ -9,6 +9,7 @@ package rewind
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"fermata/imageio/extent"
 	"fermata/imageio/object"
@@ -62,6 +63,7 @@ type Source struct {
 	Packs      []string
 	Image      *api.GuestImage
 	Cache      *Cache
+	Guests     int // how many return to the checkpoint on this node
 }
 
 // Plan is the way of one guest back to a checkpoint.
@@ -77,8 +79,18 @@ type Plan struct {
 type target struct {
 	key
 	origin  member.Origin // describes it for the next Plan
-	image   *repository.Opened
-	differs extent.Set // from the object's present origin
+	differs extent.Set    // from the object's present origin
+
+	image atomic.Pointer[repository.Opened] // see open
+}
+
+// open returns the content. Opening reads trailers, which a rollback that finds all in the Cache does without.
+func (t *target) open(ctx context.Context, reader *repository.Reader) (image *repository.Opened, err error) {
+	if image = t.image.Load(); image == nil {
+		image, err = reader.Open(ctx, t.origin.Ref)
+		t.image.Store(image)
+	}
+	return image, err
 }
 
 // Survey compares what is known about a guest with a checkpoint. It changes nothing.
@@ -93,7 +105,7 @@ func Survey(ctx context.Context, g *guest.Guest, known Known, source Source) (*P
 			p.memory = append(p.memory, t)
 			continue
 		}
-		own, err := storage.DiskOwn(ctx, source.Reader, source.Image, at.name)
+		own, err := storage.DiskOwn(ctx, source, source.Image, at.name)
 		if err != nil {
 			return nil, fmt.Errorf("disk %s: %w", at.name, err)
 		}
@@ -112,9 +124,6 @@ func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*targe
 		return nil, err
 	}
 	t := &target{key: at, origin: member.Origin{Ref: ref, Guide: obj.Guide, Packs: p.source.Packs}}
-	if t.image, err = p.source.Reader.Open(ctx, ref); err != nil {
-		return nil, err
-	}
 	if ref == from.Ref && from.Leaves != nil {
 		t.origin.Leaves = from.Leaves
 		return t, nil

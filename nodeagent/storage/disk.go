@@ -54,8 +54,13 @@ func DiskClusters(ctx context.Context, reader *repository.Reader, image *api.Gue
 	return held, nonZero, reader.NonZero(ctx, dataRef, nonZero.Add)
 }
 
+// BytesReader reads small objects, as a repository.Reader does.
+type BytesReader interface {
+	ReadBytes(ctx context.Context, ref repository.Ref, most int64) ([]byte, error)
+}
+
 // DiskOwn returns the parts of a disk that its object of kind KindDiskData describes. It is the inverse of DiskMap.
-func DiskOwn(ctx context.Context, reader *repository.Reader, image *api.GuestImage, disk string) (own extent.Set, err error) {
+func DiskOwn(ctx context.Context, reader BytesReader, image *api.GuestImage, disk string) (own extent.Set, err error) {
 	size := int64(Find(image, KindDiskData, disk).GetSizeBytes())
 	bitmap := Find(image, KindDiskMap, disk)
 	if bitmap == nil {
