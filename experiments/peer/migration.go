@@ -240,13 +240,21 @@ func (p *Guest) progress(ctx context.Context) (migrationProgress, error) {
 	return progress, err
 }
 
-// persist waits until the image is complete and syncs it. It adds the time since begun and the
-// sizes to t.
-func (m *migration) persist(ctx context.Context, begun time.Time, t *Taken) error {
+// awaitWritten waits until the image is complete.
+func (m *migration) awaitWritten(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { _ = m.closed.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	if _, err := m.closed.Read(make([]byte, unix.SizeofInotifyEvent+unix.NAME_MAX+1)); err != nil {
 		return fmt.Errorf("wait for the image to be written: %w", errors.Join(err, context.Cause(ctx)))
+	}
+	return nil
+}
+
+// persist waits until the image is complete and syncs it. It adds the time since begun and the
+// sizes to t.
+func (m *migration) persist(ctx context.Context, begun time.Time, t *Taken) error {
+	if err := m.awaitWritten(ctx); err != nil {
+		return err
 	}
 	f, err := os.Open(m.image)
 	if err != nil {

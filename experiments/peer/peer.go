@@ -47,6 +47,7 @@ type Config struct {
 	Initrd    string
 	Cmdline   string
 	Devices   []string // more arguments of QEMU
+	RAMFile   string   // if set, the memory is this file; with AnonymousRAM, the guest's writes do not reach it
 }
 
 // Guest is a guest in a plain QEMU, without Fermata.
@@ -119,6 +120,10 @@ func (cfg Config) arguments(consolePath string) []string {
 	object := fmt.Sprintf("memory-backend-ram,id=ram0,size=%dM", cfg.MemoryMiB)
 	if cfg.RAM == SharedRAM {
 		object = fmt.Sprintf("memory-backend-file,id=ram0,size=%dM,mem-path=%s,share=on", cfg.MemoryMiB, RAMDir)
+	}
+	if cfg.RAMFile != "" {
+		object = fmt.Sprintf("memory-backend-file,id=ram0,size=%dM,mem-path=%s,share=%t",
+			cfg.MemoryMiB, cfg.RAMFile, cfg.RAM == SharedRAM)
 	}
 	return []string{
 		"-no-user-config", "-nodefaults", "-display", "none", "-vga", "none", "-no-reboot",

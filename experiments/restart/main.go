@@ -2,8 +2,8 @@
 // It has four parts, each with its own rows:
 //
 //	sizes    One guest whose memory is almost full of incompressible data, and that rewrites 16 MiB of it at 20 MiB/s.
-//	         Its checkpoint and the images of plain QEMUs are in the page cache. The peers are the start of a QEMU that
-//	         loads nothing, -incoming, -loadvm, mapped-ram of a newer QEMU, and a plain copy of the image.
+//	         Its checkpoint and the images of plain QEMUs are in the page cache. The peers are a QEMU that finds its
+//	         memory in place, -incoming, -loadvm, mapped-ram of a newer QEMU, and a plain copy of the image.
 //	slow     The same with a repository and an image that deliver 100 MB/s.
 //	cluster  Five such guests of 256 MiB as a branch, and three of them rolled back in place.
 //	work     What a guest that rewrites 512 MiB as fast as it can gets done in the 30 s after the command.

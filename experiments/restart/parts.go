@@ -25,6 +25,7 @@ const (
 	armResident = "restart, until all is loaded"
 	armFiller   = "filler's peak memory"
 	armRollback = "rollback, repeated"
+	armReturns  = "rollback, until the command returns"
 	armNext     = "next checkpoint"
 	armFull     = "checkpoint --full"
 	armBranch   = "first branch"
@@ -48,7 +49,7 @@ func measureSizes(ctx context.Context, o options, doc *document) error {
 		if o.newer != "" {
 			best = min(best, s.median(armMapped))
 		}
-		s.atMost("lazy over a bare QEMU's start", 2.5, s.median(armLazy)/s.median(armBare))
+		s.atMost("lazy over a bare QEMU", 2.5, s.median(armLazy)/s.median(armBare))
 		s.atMost("eager over plain copy", 1.3, s.median(armEager)/s.median(armCopy))
 		if smallest := (series{doc, "sizes", o.sizesMiB[0]}); mib == slices.Max(o.sizesMiB) && mib != smallest.mib {
 			s.atMost("lazy over the best peer", 0.1, s.median(armLazy)/best)
@@ -58,10 +59,11 @@ func measureSizes(ctx context.Context, o options, doc *document) error {
 	return nil
 }
 
-func (x rig) measureSize(ctx context.Context, o options, s series) error {
+func (x rig) measureSize(ctx context.Context, o options, s series) (err error) {
 	s.note("%d MiB: filling the memory of the guests", s.mib)
 	app := filled(1, s.mib)
 	p := newPeers(x, filepath.Join(x.Dir, "peer"), s.mib, app, o.newer)
+	defer func() { err = errors.Join(err, os.RemoveAll(p.ram)) }()
 	from, err := x.prepare(ctx, name, s.mib, app, func() error { return p.prepare(ctx, true) })
 	if err != nil {
 		return err
@@ -143,7 +145,8 @@ func measureCluster(ctx context.Context, o options, doc *document) error {
 		rollback := x.back(name, rewound, api.WayInPlace, "rollback", name, "--from", from)
 		steps := []step{x.do("restart", name), rollback}
 		for range fastTimes * o.n {
-			steps = append(steps, pause(settle), s.timed(armRollback, rollback))
+			steps = append(steps, pause(settle), s.timed(armRollback, rollback),
+				pause(settle), s.timed(armReturns, x.do("rollback", name, "--from", from)))
 		}
 		if err := inOrder(ctx, append(steps, x.do("cluster", "stop", name))...); err != nil {
 			return err

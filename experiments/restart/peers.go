@@ -16,7 +16,7 @@ import (
 
 // The arms without Fermata.
 const (
-	armBare     = "start of a bare QEMU"
+	armBare     = "bare QEMU, memory in place"
 	armCopy     = "plain copy"
 	armIncoming = "-incoming"
 	armLoadVM   = "-loadvm"
@@ -28,10 +28,12 @@ type peers struct {
 	cfg   peer.Config
 	newer string // QEMU with mapped-ram, or empty
 	dir   string // of the images
+	ram   string // file with the memory that belongs to devices
 }
 
-func (p peers) stream() string { return filepath.Join(p.dir, "stream", "image") }
-func (p peers) mapped() string { return filepath.Join(p.dir, "mapped") }
+func (p peers) stream() string  { return filepath.Join(p.dir, "stream", "image") }
+func (p peers) devices() string { return filepath.Join(p.dir, "devices", "image") }
+func (p peers) mapped() string  { return filepath.Join(p.dir, "mapped") }
 func (p peers) drive() []string {
 	return []string{"-drive", "if=none,format=qcow2,file=" + filepath.Join(p.dir, "state.qcow2")}
 }
@@ -40,7 +42,7 @@ func (p peers) incoming() []string { return []string{"-incoming", "exec:cat '" +
 func newPeers(x rig, dir string, mib int, app guests.Cluster, newer string) peers {
 	cfg := peer.Config{Program: result.QEMU, Dir: x.Dir, MemoryMiB: mib, RAM: peer.SharedRAM, Cmdline: app.Cmdline(1)}
 	cfg.Kernel, cfg.Initrd = guests.ImageFiles(x.guestDir)
-	return peers{cfg, newer, dir}
+	return peers{cfg, newer, dir, filepath.Join(peer.RAMDir, filepath.Base(filepath.Dir(x.Dir))+"-peer")}
 }
 
 // prepare boots the guest and stores its images. If all is false, that is only the one for -incoming.
@@ -61,7 +63,16 @@ func (p peers) prepare(ctx context.Context, all bool) error {
 		}
 		return g.SaveVM(ctx)
 	})
-	if err != nil || !all || p.newer == "" {
+	if err != nil || !all {
+		return err
+	}
+	err = p.over(peer.SharedRAM).with(ctx, result.QEMU, p.incoming(), func(g *peer.Guest) error {
+		if err := g.ContinueLoaded(ctx); err != nil {
+			return err
+		}
+		return g.SaveDevices(ctx, p.devices())
+	})
+	if err != nil || p.newer == "" {
 		return err
 	}
 	return p.with(ctx, p.newer, p.incoming(), func(g *peer.Guest) error {
@@ -70,6 +81,12 @@ func (p peers) prepare(ctx context.Context, all bool) error {
 		}
 		return g.SaveMapped(ctx, p.mapped())
 	})
+}
+
+// over returns peers whose QEMU maps the file ram.
+func (p peers) over(mapping peer.RAM) peers {
+	p.cfg.RAM, p.cfg.RAMFile = mapping, p.ram
+	return p
 }
 
 // with calls use with a new QEMU.
@@ -86,8 +103,7 @@ func (p peers) with(ctx context.Context, program string, args []string, use func
 	return errors.Join(use(g), g.End())
 }
 
-// restore measures the time until a new QEMU has loaded the guest, and that has reported. Without load, it measures
-// until the monitor answers.
+// restore measures the time until a new QEMU has loaded the guest, and that has reported.
 func (p peers) restore(
 	s series, arm, program string, args []string, load func(context.Context, *peer.Guest) error,
 ) step {
@@ -95,9 +111,6 @@ func (p peers) restore(
 		begun := time.Now()
 		return p.with(ctx, program, args, func(g *peer.Guest) error {
 			defer s.since(arm, begun)
-			if load == nil {
-				return nil
-			}
 			if err := load(ctx, g); err != nil {
 				return err
 			}
@@ -106,8 +119,10 @@ func (p peers) restore(
 	}
 }
 
+// bare is the floor of a restart: a QEMU starts on memory that is complete already, and loads only the devices.
 func (p peers) bare(s series) step {
-	return p.restore(s, armBare, result.QEMU, []string{"-S", "-incoming", "defer"}, nil)
+	return p.over(peer.AnonymousRAM).restore(s, armBare, result.QEMU, []string{"-incoming", "defer"},
+		func(ctx context.Context, g *peer.Guest) error { return g.LoadDevices(ctx, p.devices()) })
 }
 
 func (p peers) byIncoming(s series) step {
@@ -118,7 +133,7 @@ func (p peers) byIncoming(s series) step {
 
 // all returns one measurement of each peer that loads the guest, and of the copy.
 func (p peers) all(s series) []step {
-	copied := filepath.Join(peer.RAMDir, "fermata-restart-copy")
+	copied := p.ram + "-copy"
 	steps := []step{
 		p.byIncoming(s),
 		func(ctx context.Context) error {
