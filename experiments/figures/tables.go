@@ -70,6 +70,13 @@ var tables = map[string]table{
 			{"512 MiB", only("memory_mib=512", spread("values"))},
 			{"2 GiB", only("memory_mib=2048", spread("values"))},
 		}},
+	"restart-more": {result: "restart-more", command: "restart -parts slow,cluster,work -n 2", by: []string{"part", "arm"},
+		columns: []column{
+			{"part", label("part")},
+			{"arm", label("arm")},
+			{"unit", label("unit")},
+			{"value", spread("values")},
+		}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
 		{"64 B: frames/ms", only("frame_bytes=64", medianIn(1000, "frames_per_s"))},
