@@ -37,7 +37,8 @@ type Allowance struct {
 }
 
 // Study watches the guest's writes for a moment. If it has a hot working set, Study prepares memory for a copy of
-// it, and decides whether the next cut copies it during the pause. It returns at once if Arm has found little written.
+// it, and decides whether the next cut copies it during the pause. Otherwise it prepares as much memory as the last
+// cut has used. It returns at once if Arm has found little written.
 //
 // Preconditions: Arm has succeeded. Concurrency and errors: as for Arm.
 func (t *Tracker) Study(ctx context.Context, a Allowance) error {
@@ -49,10 +50,25 @@ func (t *Tracker) Study(ctx context.Context, a Allowance) error {
 	if err != nil {
 		return err
 	}
-	if len(hot) == 0 {
-		return t.protectOpen(ctx)
+	if len(hot) > 0 {
+		return t.plan(ctx, hot, a)
 	}
-	return t.plan(ctx, hot, a)
+	if last := t.cut.Load(); last != nil { // a sequential writer would otherwise wait for new pages
+		t.warm(ctx, min(last.pool.peakBytes(), t.protected)-warmBytes, a)
+	}
+	return t.protectOpen(ctx)
+}
+
+// warm prepares more memory for pre-images. It returns false if ctx has ended, or the budget has no room.
+func (t *Tracker) warm(ctx context.Context, size int64, a Allowance) bool {
+	t.toDo.Add(max(size, 0))
+	for ; size > 0; size -= slabBytes {
+		if ctx.Err() != nil || !t.pool.warmSlab(t.budget.spared()+a.KeepBytes) {
+			return false
+		}
+		t.done.Add(slabBytes)
+	}
+	return true
 }
 
 // findHot returns the chunks that the guest has written to while it outran a copying thread. It returns none if they
@@ -84,15 +100,8 @@ func (t *Tracker) findHot(ctx context.Context, room int64) ([]chunkRef, error) {
 // plan makes chunks the hot working set of the next cut, if there is memory for their copies.
 func (t *Tracker) plan(ctx context.Context, hot []chunkRef, a Allowance) error {
 	size := int64(len(hot)) * chunkBytes
-	t.toDo.Add(size)
-	for range hot {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if !t.pool.warmSlab(t.budget.spared() + a.KeepBytes) { // another guest has taken the room
-			return nil
-		}
-		t.done.Add(chunkBytes)
+	if !t.warm(ctx, size, a) {
+		return context.Cause(ctx) // nil if another guest has taken the room
 	}
 	for _, ref := range hot {
 		ch := ref.chunk()

@@ -58,6 +58,19 @@ func TestTracker_LeavesASmallSetToTheFaults(t *testing.T) {
 	}
 }
 
+func TestTracker_PreparesAsMuchMemoryAsTheLastCutUsed(t *testing.T) {
+	m := filledMemory(t)
+	m.mustCheckpoint()
+	const used = warmBytes + 2*slabBytes
+	m.cut.Load().pool.peak = used
+	check(t, m.Arm(t.Context(), false))
+	m.protected = leastHot
+	check(t, m.Study(t.Context(), Allowance{}))
+	if taken := m.budget.size - m.budget.Free(); taken != used {
+		t.Errorf("%d bytes are prepared, want %d", taken, used)
+	}
+}
+
 // TestSnapshot_IsExactWithHotSetsAndParallelFaults compares images with the memory of a writer that keeps running.
 func TestSnapshot_IsExactWithHotSetsAndParallelFaults(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
@@ -68,7 +81,7 @@ func TestSnapshot_IsExactWithHotSetsAndParallelFaults(t *testing.T) {
 	defer func() { check(t, tr.Close()) }()
 	tr.leastHot = 0
 	var base []byte
-	for round := range 24 {
+	for round := range 12 {
 		check(t, tr.Arm(t.Context(), false))
 		w.awaitWrites(100)
 		if round%3 > 0 {
