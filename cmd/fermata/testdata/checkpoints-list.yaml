@@ -29,6 +29,7 @@ checkpoints:
     taken_bytes: 0
     damage: ""
     warnings: []
+    max_lost_ms: 61
     memory_bytes: 671088640
     memory_on_disk_bytes: 16777216
     disk_bytes: 134217728
@@ -79,6 +80,8 @@ checkpoints:
         disks_full_reason: 'scratch: it was resized from 1073741824 to 2147483648 bytes'
         memory_bytes: 402653184
         memory_on_disk_bytes: 16777216
+        lost_ms: 61
+        fault_wait_ms: 4
         disks:
           - name: root
             size_bytes: 21474836480

@@ -28,6 +28,7 @@ frames_discarded: 0
 taken_bytes: 0
 damage: ""
 warnings: []
+max_lost_ms: 61
 memory_bytes: 671088640
 memory_on_disk_bytes: 16777216
 disk_bytes: 134217728
@@ -78,6 +79,8 @@ guests:
     disks_full_reason: 'scratch: it was resized from 1073741824 to 2147483648 bytes'
     memory_bytes: 402653184
     memory_on_disk_bytes: 16777216
+    lost_ms: 61
+    fault_wait_ms: 4
     disks:
       - name: root
         size_bytes: 21474836480

@@ -37,7 +37,8 @@ way, the guests keep running.
 --mode selects how memory is captured:
   live  write-protect it during the pause and store it while the guest runs
   stop  copy it during the pause
-  auto  live where possible, otherwise stop; the report says why
+  auto  live where possible, otherwise stop; the report says why. Memory that
+        the guest rewrites at full speed may be copied during the pause
 
 Live capture is impossible for some guests, for example those with a device that
 writes to memory without QEMU's knowledge. --mode live refuses such guests and

@@ -81,6 +81,7 @@ func Checkpoints() []*api.Checkpoint {
 				{
 					Name: "a", Node: "node1", PauseUs: 3_550, SilentUs: 3_870, WaitUs: 10, GateUs: 10, DrainUs: 300, StopUs: 480, DevicesUs: 2_000, ProtectUs: 320, ReclaimUs: 300, ChannelsUs: 90, OtherUs: 160, ResumeUs: 200,
 					Mode: "live", ArmUs: 9_000, WriteFaults: 120, LongestWaitUs: 90, CopiedInPauseBytes: 65_536, PeakBufferBytes: 1 << 20, TakenBytes: 24 << 20,
+					LostUs: 61_000, FaultWaitUs: 4_000,
 					StoppedUnixNs: begun + 2_000_000_000, RawBytes: 512 << 20, NonZeroBytes: 140 << 20, FramesRecorded: 3, ExcludedBytes: 64 << 10,
 					DiskBytes: 128 << 20, DiskReadBytes: 40 << 20, MemoryOnDiskBytes: 16 << 20, Disks: disksOf("a"),
 					DisksFullReason: "scratch: it was resized from 1073741824 to 2147483648 bytes",
