@@ -29,5 +29,12 @@ func headlines(kept results) (string, error) {
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),
 		figure("loss", restarts, sum("lost", "doubled", "reordered")), figure("loss", restarts, sum("sent")),
 		figure("recovery", "lease_s=10", median("answered_s")))
+	if _, measured := kept["lostwork"]; measured {
+		const writer = "order=sequential;vcpus=1;method="
+		lost := median("lost_ms")
+		text = fmt.Sprintf(`- A guest that rewrites 512 MiB sequentially at full speed loses %s ms of work to a checkpoint, and
+  %s ms to QEMU's background snapshot.
+`, figure("lostwork", writer+"auto", lost), figure("lostwork", writer+"background-snapshot", lost)) + text
+	}
 	return text, errors.Join(errs...)
 }

@@ -10,6 +10,17 @@ const mib = 1 << 20
 
 // tables holds the tables by the names of their blocks.
 var tables = map[string]table{
+	"lostwork": {result: "lostwork", command: "lostwork -methods auto,stop,background-snapshot -peer-n 1",
+		by: []string{"order", "vcpus"}, columns: []column{
+			{"writer", label("order")},
+			{"vCPUs", label("vcpus")},
+			{"default", only("method=auto", spread("lost_ms"))},
+			{"its report", only("method=auto", median("estimate_ms"))},
+			{"its pause", only("method=auto", median("pause_ms"))},
+			{"its slowest", only("method=auto", median("slowest"))},
+			{"`--mode stop`", only("method=stop", spread("lost_ms"))},
+			{"background-snapshot", only("method=background-snapshot", median("lost_ms"))},
+		}},
 	"pause": {result: "pause", command: "pause -n 10 -boots 1", by: []string{"method"}, columns: []column{
 		{"method", label("method")},
 		{"512 MiB: pause, ms", only(small, spread("pause_ms"))},
