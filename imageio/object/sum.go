@@ -7,18 +7,21 @@ const Lanes = 16
 // SumPages sets ids[i] to the ID of pages[i], as Sum does for a single page. Each
 // page has PageBytes bytes. Where the processor supports it, SumPages hashes sixteen
 // pages at once, one in each lane of the vector registers. That is several times
-// faster.
+// faster. With only the SHA extensions, it hashes two at once.
 //
 // Preconditions: ids is as long as pages, and nobody writes to the pages meanwhile.
 func SumPages(ids []ID, pages [][]byte) {
 	for len(pages) > 0 {
 		n := min(Lanes, len(pages))
-		if lanes > 1 && n >= fewLanes {
+		switch {
+		case lanes > 1 && n >= fewLanes:
 			sumLanes(ids[:n], pages[:n])
-		} else {
-			for i, p := range pages[:n] {
-				ids[i] = Sum(p[:PageBytes])
-			}
+		case pairs && n >= 2:
+			n = 2
+			sumPair(ids, pages)
+		default:
+			n = 1
+			ids[0] = Sum(pages[0][:PageBytes])
 		}
 		ids, pages = ids[n:], pages[n:]
 	}

@@ -5,6 +5,9 @@ package object
 const (
 	lanes    = 1
 	fewLanes = Lanes + 1
+	pairs    = false
 )
 
 func sumLanes([]ID, [][]byte) {} // never called: lanes is 1
+
+func sumPair([]ID, [][]byte) {} // never called: pairs is false
