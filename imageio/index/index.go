@@ -62,11 +62,12 @@ const ObjectBytes = 40
 // segmentObjects is the maximum number of objects in a segment.
 const segmentObjects = 1 << 12
 
-// segment holds up to segmentObjects objects of one pack. It is immutable.
+// segment holds up to segmentObjects objects of one pack. Only shadowed changes.
 type segment struct {
 	pack      uint32 // ordinal
 	ids       []object.ID
-	stretches []stretch // ascending by first
+	stretches []stretch   // ascending by first
+	shadowed  atomic.Bool // the index locates one of its objects elsewhere
 }
 
 // stretch is a series of objects of equal length that follow each other in a run.
@@ -274,7 +275,10 @@ func (s *shard) add(segments []*segment, id object.ID, number uint32, wins func(
 		s.tags[at], s.numbers[at] = tagOf(id), number
 		s.used++
 	case wins(segments[s.numbers[at]/segmentObjects].pack):
+		segments[s.numbers[at]/segmentObjects].shadowed.Store(true)
 		s.numbers[at] = number
+	default:
+		segments[number/segmentObjects].shadowed.Store(true)
 	}
 }
 
@@ -282,37 +286,56 @@ func (s *shard) add(segments []*segment, id object.ID, number uint32, wins func(
 func (s *shard) resize(segments []*segment, n int) {
 	tags, numbers := s.tags, s.numbers
 	s.tags, s.numbers = make([]uint8, n), make([]uint32, n)
-	for i, tag := range tags {
-		if tag == 0 {
-			continue
-		}
-		// All objects are different, so the first free slot is the right one.
-		id := idOf(segments, numbers[i])
-		at, _ := bits.Mul64(binary.LittleEndian.Uint64(id[1:]), uint64(n))
-		for s.tags[at] != 0 {
-			if at++; at == uint64(n) {
-				at = 0
+	const batch = 64
+	var hashes [batch]uint64
+	for len(tags) > 0 {
+		some := tags[:min(batch, len(tags))]
+		for i, tag := range some { // a loop of its own, so that the cache misses overlap
+			if tag != 0 {
+				hashes[i] = binary.LittleEndian.Uint64(idOf(segments, numbers[i])[1:])
 			}
 		}
-		s.tags[at], s.numbers[at] = tag, numbers[i]
+		for i, tag := range some {
+			if tag == 0 {
+				continue
+			}
+			// All objects are different, so the first free slot is the right one.
+			at, _ := bits.Mul64(hashes[i], uint64(n))
+			for s.tags[at] != 0 {
+				if at++; at == uint64(n) {
+					at = 0
+				}
+			}
+			s.tags[at], s.numbers[at] = tag, numbers[i]
+		}
+		tags, numbers = tags[len(some):], numbers[len(some):]
 	}
 }
 
 // Lookup returns the location of an object.
 func (x *Index) Lookup(id object.ID) (Location, bool) {
+	s, at := x.find(id)
+	if s == nil {
+		return Location{}, false
+	}
+	return s.location(at), true
+}
+
+// find returns the segment of an object and its position there, or nil.
+func (x *Index) find(id object.ID) (*segment, uint32) {
 	s := x.shard(id)
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.used == 0 {
-		return Location{}, false
+		return nil, 0
 	}
 	segments := *x.segments.Load()
 	at := s.slot(segments, id)
 	if s.tags[at] == 0 {
-		return Location{}, false
+		return nil, 0
 	}
 	n := s.numbers[at]
-	return segments[n/segmentObjects].location(n % segmentObjects), true
+	return segments[n/segmentObjects], n % segmentObjects
 }
 
 // PackID returns the ID of the pack with an ordinal, even if the pack has been
