@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"sync"
+	"sync/atomic"
 
 	"github.com/klauspost/compress/s2"
 	"github.com/klauspost/compress/zstd"
@@ -71,6 +72,7 @@ type Encoder struct {
 
 	algorithm Algorithm
 	zstd      *zstd.Encoder
+	wasted    atomic.Bool // the last run was not worth compressing
 }
 
 // NewEncoder returns an encoder that up to workers goroutines can use at the
@@ -109,13 +111,11 @@ func (e *Encoder) Encode(buf, raw []byte) (Encoded, error) {
 	if e.Domain != nil {
 		room = room[min(len(room), seal.SaltBytes):] // leave room to encrypt in place
 	}
-	switch e.algorithm {
-	case S2:
-		enc.Stored = s2.Encode(room, raw)
-	case Zstd:
-		enc.Stored = e.zstd.EncodeAll(raw, room[:0])
+	if e.algorithm != Raw && e.promises(room, raw) {
+		enc.Stored = e.compress(room, raw)
 	}
-	if e.algorithm == Raw || len(enc.Stored) > len(raw)-len(raw)/worthwhile {
+	wasted := enc.Stored == nil || len(enc.Stored) > len(raw)-len(raw)/worthwhile
+	if e.wasted.Store(wasted); wasted {
 		enc.Algorithm, enc.Stored = Raw, raw
 	}
 	if e.Domain != nil {
@@ -126,6 +126,14 @@ func (e *Encoder) Encode(buf, raw []byte) (Encoded, error) {
 	}
 	enc.CRC = checksum(enc.Stored)
 	return enc, nil
+}
+
+// compress returns the compressed form of raw, in room if that is large enough.
+func (e *Encoder) compress(room, raw []byte) []byte {
+	if e.algorithm == Zstd {
+		return e.zstd.EncodeAll(raw, room[:0])
+	}
+	return s2.Encode(room, raw)
 }
 
 // checksum returns the CRC-32C of data, for which processors have an

@@ -252,12 +252,12 @@ func TestWriter_WritesWholeChunks(t *testing.T) {
 		if _, err := fmt.Sscanf(string(line), "write %s %d", &name, &n); err != nil {
 			continue
 		}
-		if off%writeChunk != 0 {
-			t.Fatalf("a write begins at offset %d, which is not a multiple of %d", off, writeChunk)
+		if off%vfs.BufferBytes != 0 {
+			t.Fatalf("a write begins at offset %d, which is not a multiple of %d", off, vfs.BufferBytes)
 		}
 		off += n
 	}
-	if off <= 2*writeChunk {
+	if off <= 2*vfs.BufferBytes {
 		t.Fatalf("a pack of %d bytes is too small for this test", off)
 	}
 }
@@ -350,7 +350,7 @@ func TestWriter_SmallPackNeedsLittleMemory(t *testing.T) {
 	runtime.ReadMemStats(&before)
 	writePack(t, crashfs.New(1), pages(1))
 	runtime.ReadMemStats(&after)
-	if n := after.TotalAlloc - before.TotalAlloc; n >= writeChunk {
-		t.Errorf("a pack of one page allocated %d bytes, want less than %d", n, writeChunk)
+	if n := after.TotalAlloc - before.TotalAlloc; n >= vfs.BufferBytes {
+		t.Errorf("a pack of one page allocated %d bytes, want less than %d", n, vfs.BufferBytes)
 	}
 }

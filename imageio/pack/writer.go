@@ -5,22 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"slices"
 
 	"fermata/imageio/seal"
 	"fermata/imageio/vfs"
 )
 
-// writeChunk is the size of all writes but the last. It is a multiple of the
-// stripe size of parallel file systems, and all writes begin at multiples of it.
-const writeChunk = 1 << 20
-
-// smallPack is the size up to which the buffer of a pack grows as needed. A larger pack gets
-// the whole buffer at once, because growing step by step would allocate several times as much.
-const smallPack = writeChunk / 8
-
-// Writer appends runs to a new pack. After an error, all later calls return the
-// same error.
+// Writer appends runs to a new pack. It writes in the background, so a later call may report
+// the error of a write. After an error, all later calls return the same error.
 //
 // Concurrency: one goroutine at a time.
 type Writer struct {
@@ -31,9 +22,9 @@ type Writer struct {
 	domain    *seal.Domain
 	header    []byte
 	trailer   Trailer
-	offset    int64  // of the next run
-	buf       []byte // bytes before offset that have not been written yet
-	err       error  // first error; returned by all later calls
+	offset    int64 // of the next run
+	spool     spool // takes the bytes before offset
+	err       error // first error; returned by all later calls
 	finalised bool
 }
 
@@ -66,7 +57,7 @@ func Create(fsys vfs.FS, temp, final string, h Header, opt Options) (*Writer, er
 	return &Writer{
 		fs: fsys, temp: temp, final: final, file: file, domain: opt.Domain, header: header,
 		trailer: Trailer{Header: h}, offset: int64(len(header)),
-		buf: bytes.Clone(header),
+		spool: spool{file: file, rest: bytes.Clone(header)},
 	}, nil
 }
 
@@ -106,12 +97,8 @@ func (w *Writer) Append(run Encoded, objects []Object) error {
 		w.trailer.Objects = append(w.trailer.Objects, o)
 	}
 	w.offset += int64(len(run.Stored))
-	if w.offset > smallPack {
-		w.buf = slices.Grow(w.buf, writeChunk+MaxRunBytes-len(w.buf))
-	}
-	w.buf = append(w.buf, run.Stored...)
-	if len(w.buf) >= writeChunk {
-		return w.flush(len(w.buf) / writeChunk * writeChunk)
+	if err := w.spool.add(run.Stored); err != nil {
+		return w.fail(err)
 	}
 	return nil
 }
@@ -129,9 +116,8 @@ func (w *Writer) Finalise() (size int64, err error) {
 	if err != nil {
 		return 0, w.fail(err)
 	}
-	w.buf = append(w.buf, tail...)
-	if err := w.flush(len(w.buf)); err != nil {
-		return 0, err
+	if err := w.spool.finish(tail); err != nil {
+		return 0, w.fail(err)
 	}
 	if err := w.file.Sync(); err != nil {
 		return 0, w.fail(err)
@@ -149,13 +135,13 @@ func (w *Writer) Finalise() (size int64, err error) {
 		return 0, w.fail(err)
 	}
 	w.err = errors.New("the pack is already final")
-	w.buf = nil
 	return w.offset + int64(len(tail)), nil
 }
 
 // Discard abandons the pack and removes the temporary file. It does nothing if
 // Finalise has already renamed the file.
 func (w *Writer) Discard() error {
+	w.spool.abandon(w.fail(errors.New("the pack was discarded")))
 	var errs []error
 	if w.file != nil {
 		errs = append(errs, w.file.Close())
@@ -165,7 +151,6 @@ func (w *Writer) Discard() error {
 		errs = append(errs, w.fs.Remove(w.temp))
 		w.finalised = true // a second call must not remove it again
 	}
-	_ = w.fail(errors.New("the pack was discarded"))
 	return errors.Join(errs...)
 }
 
@@ -184,15 +169,6 @@ func (w *Writer) checkTrailer(tail []byte) error {
 	if !got.equal(&w.trailer) {
 		return errors.New("the new trailer does not decode to what was encoded")
 	}
-	return nil
-}
-
-// flush writes the first n buffered bytes.
-func (w *Writer) flush(n int) error {
-	if _, err := w.file.Write(w.buf[:n]); err != nil {
-		return w.fail(err)
-	}
-	w.buf = w.buf[:copy(w.buf, w.buf[n:])]
 	return nil
 }
 

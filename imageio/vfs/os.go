@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -12,9 +13,9 @@ import (
 
 // OS is the file system of the operating system.
 type OS struct {
-	// Direct writes past the page cache (O_DIRECT of open(2)), so that checkpoints do
-	// not take memory from the guests. Files are written as usual where the file
-	// system or the alignment does not allow it.
+	// Direct makes large writes and ReadOnce bypass the page cache (O_DIRECT of open(2)), so
+	// that checkpoints do not take memory from the guests. Files are used as usual where the
+	// file system or the alignment does not allow it.
 	Direct bool
 }
 
@@ -30,46 +31,27 @@ func (o OS) Create(name string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := &osFile{File: f}
-	if o.Direct {
-		file.direct = file.setDirect(true) == nil // otherwise it is written as usual
-	}
-	return file, nil
+	return &osFile{File: f, mayDirect: o.Direct}, nil
 }
 
 // osFile is a file that is being written.
 type osFile struct {
 	*os.File
-	direct   bool  // O_DIRECT is set
-	written  int64 // bytes written so far
-	reserved int64 // bytes reserved by Preallocate
+	mayDirect bool  // immutable
+	reserved  int64 // bytes reserved by Preallocate
+
+	mu      sync.Mutex
+	direct  bool  // guarded by mu; O_DIRECT is set
+	cached  bool  // guarded by mu; it will not be set again
+	written int64 // guarded by mu; end of the bytes written so far
 }
 
-// directAlign is the alignment that O_DIRECT requires of offsets, lengths and
-// addresses on every file system that we know. Go allocates large buffers at page
-// boundaries.
-const directAlign = 4096
+func (f *osFile) Write(p []byte) (int, error) { return f.WriteAt(p, f.end()) }
 
-func (f *osFile) Write(p []byte) (int, error) {
-	if f.direct && (f.written%directAlign != 0 || len(p)%directAlign != 0) {
-		if err := f.endDirect(); err != nil {
-			return 0, err
-		}
-	}
-	n, err := f.File.Write(p)
-	if f.direct && n == 0 && errors.Is(err, syscall.EINVAL) { // this file system requires a larger alignment
-		if err := f.endDirect(); err != nil {
-			return 0, err
-		}
-		n, err = f.File.Write(p)
-	}
-	f.written += int64(n)
-	return n, err
-}
-
-func (f *osFile) endDirect() error {
-	f.direct = false
-	return f.setDirect(false)
+func (f *osFile) end() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.written
 }
 
 func (f *osFile) setDirect(on bool) error {
@@ -101,16 +83,19 @@ func (f *osFile) Preallocate(bytes int64) error {
 
 func (f *osFile) Close() error {
 	var err error
-	if f.reserved > f.written { // free the blocks after the end of the file
-		err = f.Truncate(f.written)
+	if end := f.end(); f.reserved > end { // free the blocks after the end of the file
+		err = f.Truncate(end)
 	}
 	return errors.Join(err, f.File.Close())
 }
 
-func (OS) Open(name string) (File, error) {
+func (o OS) Open(name string) (File, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
+	}
+	if o.Direct {
+		return &directReader{File: f}, nil
 	}
 	return f, nil
 }

@@ -14,8 +14,7 @@ func Throttled(inner FS, bytesPerSecond int64) FS {
 	return &throttled{FS: inner, limiter: rate.NewLimiter(rate.Limit(bytesPerSecond), throttleBurst)}
 }
 
-// throttleBurst is the largest number of bytes that are written at once. It is
-// the length of a pack's writes.
+// throttleBurst is the largest number of bytes that are written at once.
 const throttleBurst = 1 << 20
 
 type throttled struct {
