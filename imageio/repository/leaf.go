@@ -29,7 +29,7 @@ func (p *put) readLeaf(wk *worker, i int, old []object.ID) (err error) {
 // putLeaf stores leaf i and its pages.
 func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	wk.holders.reset()
-	wk.referred = p.referred
+	wk.referred, wk.steady = p.referred, p.lender == nil
 	part := p.part(i)
 	if err := p.load(wk, part, old); err != nil {
 		return err
@@ -219,6 +219,7 @@ func (p *put) bytes(wk *worker, part, e extent.Extent) ([]byte, error) {
 	b := wk.readBuffer()[e.Off-part.Off:][:e.Len]
 	n, err := p.src.ReadAt(b, e.Off)
 	if n < len(b) {
+		wk.read = nil // a read that was abandoned may still write to it
 		if err == nil || err == io.EOF {
 			err = io.ErrUnexpectedEOF
 		}

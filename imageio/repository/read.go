@@ -70,6 +70,9 @@ type ReadOptions struct {
 	// Progress is called with the number of bytes that are done, zeros included. Calls are
 	// never concurrent, and doneBytes never decreases. The last call has the size.
 	Progress func(doneBytes int64)
+	// Once says that nobody will read the image again soon. With Config.Direct, most of it is
+	// then read around the page cache.
+	Once bool
 }
 
 // ReadImage writes an image to dst, which must be all zeros, because pages of zeros are not
@@ -79,8 +82,12 @@ type ReadOptions struct {
 // On error: dst holds parts of the image. ErrCorrupt names the damaged pack or object.
 func (rd *Reader) ReadImage(ctx context.Context, ref Ref, dst io.WriterAt, opt ReadOptions) error {
 	p := progress{size: ref.Size, tell: opt.Progress}
+	fetch := rd.objects.Fetch
+	if opt.Once {
+		fetch = rd.objects.Stream
+	}
 	err := rd.objects.Pages(ctx, ref, func(wants []tree.Want, _, to int64) error {
-		err := rd.objects.Fetch(ctx, wants, func(run []byte, batch []tree.Want) error {
+		err := fetch(ctx, wants, func(run []byte, batch []tree.Want) error {
 			return writePages(dst, ref.Size, run, batch, &p)
 		})
 		p.reach(to)

@@ -83,8 +83,8 @@ type Config struct {
 	// errors. Default: 10 s. Negative: never retry.
 	Patience time.Duration
 
-	// Direct writes packs around the page cache (O_DIRECT) if the file system supports it. It
-	// has no effect if FS is set.
+	// Direct writes packs around the page cache (O_DIRECT) if the file system supports it; see
+	// also ReadOptions.Once. It has no effect if FS is set.
 	Direct bool
 	// Preallocate reserves space for a pack before it is written. The first pack of a Writer
 	// is exempt, because it may stay small.

@@ -6,14 +6,16 @@ import (
 
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
+	"fermata/imageio/vfs"
 )
 
 // worker holds the buffers that one goroutine needs to turn a leaf into objects. It is reused
 // for all leaves, so that nothing is allocated per page. Finish stores its open runs.
 type worker struct {
-	pages      runBuilder // open run of pages
-	nodes      runBuilder // open run of tree nodes; apart from pages, because a restart reads them first
-	read       []byte     // bytes of one leaf, unless the source lends them
+	pages      runBuilder  // open run of pages
+	nodes      runBuilder  // open run of tree nodes; apart from pages, because a restart reads them first
+	read       *vfs.Buffer // bytes of one leaf, unless the source lends them
+	steady     bool        // the pages of the current leaf are in read, so nobody changes them
 	compressed []byte
 	node       []byte                   // encoding of a node
 	children   [object.Fanout]object.ID // of the current leaf
@@ -48,9 +50,9 @@ func (wk *worker) use(ordinal uint32) {
 // readBuffer returns the buffer for a source that cannot lend its memory.
 func (wk *worker) readBuffer() []byte {
 	if wk.read == nil {
-		wk.read = make([]byte, object.LeafBytes)
+		wk.read = vfs.NewBuffer()
 	}
-	return wk.read
+	return wk.read[:object.LeafBytes]
 }
 
 // pageBatch holds pages that are hashed together.
@@ -89,7 +91,7 @@ func (b *runBuilder) reset() {
 // putPages stores pages that are not all zeros, each at most PageBytes long, and sets their
 // ids. fresh is how many bytes of new pages it has stored.
 //
-// It copies pages before it hashes them. So if the source changes meanwhile, the result may be
+// It copies lent pages before it hashes them. So if the source changes meanwhile, the result may be
 // the old page, the new one or a mixture, but the hash always matches the stored bytes. If a
 // page has become all zeros, its id is zero.
 func (w *Writer) putPages(wk *worker, pages [][]byte, ids []object.ID) (fresh int64, err error) {
@@ -104,7 +106,11 @@ func (w *Writer) putPages(wk *worker, pages [][]byte, ids []object.ID) (fresh in
 		}
 		n := min(len(pages), room, object.Lanes)
 		start := len(b.Raw)
-		wk.staged = b.Stage(pages[:n], wk.staged)
+		if wk.steady && b.Raw != nil && len(pages[n-1]) == object.PageBytes { // only the last page may be short
+			wk.staged = append(wk.staged[:0], pages[:n]...)
+		} else {
+			wk.staged = b.Stage(pages[:n], wk.staged)
+		}
 		object.SumPages(ids[:n], wk.staged)
 		if wk.printing {
 			for i, staged := range wk.staged {

@@ -262,7 +262,12 @@ func (w *Writer) stopPuts() []*worker {
 	close(w.closing)
 	workers := make([]*worker, 0, cap(w.workers))
 	for range cap(w.workers) {
-		workers = append(workers, <-w.workers)
+		wk := <-w.workers
+		if wk.read != nil {
+			wk.read.Release()
+			wk.read = nil
+		}
+		workers = append(workers, wk)
 	}
 	return workers
 }
@@ -296,9 +301,6 @@ func (w *Writer) store(wk *worker, b *runBuilder) error {
 	}
 	full, err := w.append(enc, b)
 	b.reset()
-	if err != nil { // a write that was abandoned may still read these buffers
-		wk.compressed, b.Raw = nil, nil
-	}
 	if full != nil {
 		w.finalising.Go(func() error {
 			w.finalise(full)

@@ -67,7 +67,7 @@ func (rd *Reader) Fetch(ctx context.Context, wants []Want, deliver func(run []by
 	for range min(rd.store.Workers(), len(starts)-1) {
 		g.Go(func() error {
 			f := fetcher{rd: rd}
-			defer f.close()
+			defer f.end()
 			for {
 				i := int(next.Add(1)) - 1
 				if i >= len(starts)-1 {
@@ -91,6 +91,7 @@ type fetcher struct {
 	file    vfs.File         // open pack, the one with this ordinal; nil: none
 	base    *basefile.Reader // takes the place of file for a reference pack
 	ordinal uint32
+	ahead   ahead // of file; see Stream
 	stored  []byte
 	raw     []byte
 	sums    Sums
@@ -141,7 +142,8 @@ func (f *fetcher) run(ctx context.Context, batch []Want, deliver func(run []byte
 		return f.referredRun(ctx, *file, batch, deliver)
 	}
 	loc := batch[0].Loc
-	raw, err := f.runOf(ctx, batch[0])
+	raw, done, err := f.runOf(ctx, batch[0])
+	defer done()
 	var moved *packstore.MovedError
 	if errors.As(err, &moved) {
 		return f.rd.fetchMoved(ctx, moved.To, batch, deliver)
@@ -242,42 +244,75 @@ func (rd *Reader) eachPlace(id pack.ID, t *pack.Trailer, visit func(o object.ID,
 	}
 }
 
-// runOf returns the raw bytes of the run that holds an object. They are valid until the next call.
-func (f *fetcher) runOf(ctx context.Context, w Want) ([]byte, error) {
+// runOf returns the raw bytes of the run that holds an object. They are valid until the next call, and
+// until the caller calls done.
+func (f *fetcher) runOf(ctx context.Context, w Want) (raw []byte, done func(), err error) {
 	if !w.cached {
-		return f.read(w.Loc.Pack, w.Loc.Run)
+		raw, err = f.read(w.Loc.Pack, w.Loc.Run)
+		return raw, func() {}, err
 	}
-	return f.rd.runCache.get(ctx, runKey{w.Loc.Pack, w.Loc.Run}, func() ([]byte, error) {
-		defer func() { f.stored, f.raw = nil, nil }() // the cache keeps one of them
-		return f.read(w.Loc.Pack, w.Loc.Run)
+	return f.rd.runCache.borrow(ctx, runKey{w.Loc.Pack, w.Loc.Run}, func() ([]byte, error) {
+		raw, err := f.read(w.Loc.Pack, w.Loc.Run)
+		if f.rd.runsOf(w.Loc.Pack)[w.Loc.Run].Algorithm == pack.Raw { // the cache keeps that buffer
+			f.stored = nil
+		} else {
+			f.raw = nil
+		}
+		return raw, err
 	})
 }
 
 // read returns the raw bytes of a run. They are valid until the next call.
 func (f *fetcher) read(ordinal, run uint32) ([]byte, error) {
-	id := f.rd.Index.PackID(ordinal)
-	if f.file == nil || f.ordinal != ordinal {
-		f.close()
-		file, err := f.rd.store.Open(id)
-		if err != nil {
+	if err := f.open(ordinal); err != nil {
+		return nil, err
+	}
+	raw, err := f.decode(f.rd.runsOf(ordinal)[run])
+	if err != nil {
+		return nil, NameRun(f.rd.Index.PackID(ordinal), run, err)
+	}
+	return raw, nil
+}
+
+// decode is read for a run of the open pack.
+func (f *fetcher) decode(run pack.Run) (_ []byte, err error) {
+	stored := f.ahead.stored(run)
+	switch {
+	case stored == nil:
+		if f.stored, err = pack.ReadRun(f.file, run, orIdle(f.stored)); err != nil {
 			return nil, err
 		}
-		f.file, f.ordinal = file, ordinal
+		stored = f.stored
+	case run.Algorithm == pack.Raw && f.rd.decoder.Domain == nil && run.StoredLen == run.RawLen:
+		return stored, nil // the hashes of its objects show all that the checksum would
 	}
-	entry := f.rd.runsOf(ordinal)[run]
-	stored, err := pack.ReadRun(f.file, entry, f.stored)
-	if err == nil {
-		f.stored = stored
-		var raw []byte
-		raw, err = f.rd.decoder.Decode(f.raw, entry, stored)
-		if err == nil {
-			if entry.Algorithm != pack.Raw { // otherwise raw aliases stored
-				f.raw = raw
-			}
-			return raw, nil
-		}
+	if run.Algorithm == pack.Raw {
+		return f.rd.decoder.Decode(nil, run, stored)
 	}
-	return nil, NameRun(id, run, err)
+	f.raw, err = f.rd.decoder.Decode(orIdle(f.raw), run, stored)
+	return f.raw, err
+}
+
+// end closes the fetcher, and gives up its buffers.
+func (f *fetcher) end() {
+	f.close()
+	recycle(f.stored)
+	recycle(f.raw)
+	f.stored, f.raw = nil, nil
+}
+
+// open makes a pack the open one.
+func (f *fetcher) open(ordinal uint32) error {
+	if f.file != nil && f.ordinal == ordinal {
+		return nil
+	}
+	f.close()
+	file, err := f.rd.store.Open(f.rd.Index.PackID(ordinal))
+	if err != nil {
+		return err
+	}
+	f.file, f.ordinal = file, ordinal
+	return nil
 }
 
 func (f *fetcher) close() {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"fermata/imageio/damage"
+	"fermata/imageio/index"
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
 	"fermata/imageio/sentinel"
@@ -159,7 +160,13 @@ func (rd *Reader) Pages(ctx context.Context, ref object.Ref, visit func(wants []
 // image.
 func (rd *Reader) pagesOf(ctx context.Context, ref object.Ref, leaves []object.ID, first int) ([]Want, error) {
 	var mu sync.Mutex
-	var wants []Want // guarded by mu
+	filled := 0
+	for _, id := range leaves {
+		if !id.IsZero() {
+			filled++
+		}
+	}
+	wants := make([]Want, 0, min(int64(filled)*object.Fanout, object.PageCount(ref.Size))) // guarded by mu
 	err := rd.fetchNodes(ctx, leaves, object.KindLeaf, func(i int, data []byte) error {
 		firstPage := int64(first+i) * object.Fanout
 		count := min(object.Fanout, object.PageCount(ref.Size)-firstPage)
@@ -168,8 +175,13 @@ func (rd *Reader) pagesOf(ctx context.Context, ref object.Ref, leaves []object.I
 			return err
 		}
 		part := make([]Want, 0, count)
+		cursor := index.Cursor{Index: rd.Index}
 		for n, id := range ids {
 			if id.IsZero() {
+				continue
+			}
+			if loc, ok := cursor.Lookup(id); ok {
+				part = append(part, Want{ID: id, Kind: object.KindPage, Tag: firstPage + int64(n), Loc: loc})
 				continue
 			}
 			w, ok, err := rd.find(ctx, id, object.KindPage, firstPage+int64(n))

@@ -46,6 +46,8 @@ type Reader struct {
 	decoder *pack.Decoder
 	guided  *guided // immutable; nil unless the Reader comes from OpenGuided
 
+	stretches *semaphore.Weighted // limits the buffers of all calls of Stream
+
 	runCache  cache[runKey, []byte]       // for opened images
 	nodeCache cache[nodeKey, []object.ID] // for opened images
 
@@ -106,6 +108,8 @@ func newReader(store *packstore.Store, ids []pack.ID, want func(pack.ID, *pack.O
 	rd := &Reader{store: store, Packs: ids, want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
 		runs: map[pack.ID][]pack.Run{}, files: map[pack.ID]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
+	rd.stretches = semaphore.NewWeighted(maxStretches)
+	rd.runCache.recycle = recycle
 	rd.runCache.limit, rd.nodeCache.limit = cachedRuns, cachedNodes
 	return rd
 }
