@@ -234,7 +234,7 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 		return fmt.Errorf("stat memory file: %w", err)
 	}
 	if fs.Type != unix.HUGETLBFS_MAGIC {
-		return b.readObject(ctx, obj, io.NewOffsetWriter(f, mem.Offset))
+		return b.fillFile(ctx, obj, f, mem)
 	}
 	// A file on hugetlbfs can only be written through a mapping (it has no write_iter, see
 	// fs/hugetlbfs/inode.c). QEMU's mapping has reserved its pages already.
@@ -303,7 +303,8 @@ func (b *builder) readObject(ctx context.Context, obj *api.ImageObject, dst io.W
 	if err != nil {
 		return err
 	}
-	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{Progress: b.progress(obj)})
+	once := obj.Kind != storage.KindBootFile // guests mostly have the same
+	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{Progress: b.progress(obj), Once: once})
 }
 
 // progress returns a function that reports how many bytes of an object are restored.
