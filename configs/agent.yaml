@@ -72,7 +72,7 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # storage: # how this node writes to the repository
 #   compression: s2   # or zstd, which is smaller but takes twice the processor time; or none
 #   mib_per_s: 500    # maximum rate; default: no limit
-#   direct: true      # bypass the page cache (O_DIRECT)
+#   direct: false     # use the page cache; default: bypass it where the file system allows (O_DIRECT)
 #   preallocate: true # reserve the space for a file before writing it
 
 # bridges: # bridges of this node that clusters may use; default: none

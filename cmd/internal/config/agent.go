@@ -28,7 +28,7 @@ type Agent struct {
 	Storage struct {
 		Compression string `yaml:"compression"`
 		MiBPerS     int64  `yaml:"mib_per_s"`
-		Direct      bool   `yaml:"direct"`
+		Direct      *bool  `yaml:"direct"` // nil: true
 		Preallocate bool   `yaml:"preallocate"`
 	} `yaml:"storage"`
 

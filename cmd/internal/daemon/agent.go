@@ -30,7 +30,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		Name: f.Name, StateDir: f.StateDir, MemoryDir: f.MemoryDir, GuestMemory: qemu.MemoryKind(f.GuestMemory),
 		Repository: repository.Config{
 			Dir: f.Repository.Dir, Compression: f.Storage.Compression, WriteBytesPerSecond: f.Storage.MiBPerS << 20,
-			Direct: f.Storage.Direct, Preallocate: f.Storage.Preallocate,
+			Direct: f.Storage.Direct == nil || *f.Storage.Direct, Preallocate: f.Storage.Preallocate,
 		},
 		RepositoryKey: f.Repository.Key.Load, // called later, so that a slow command does not delay guests
 		Listen:        f.Listen, Advertise: f.Advertise, FabricListen: f.FabricListen, FabricAdvertise: f.FabricAdvertise,

@@ -43,7 +43,7 @@ qemu:
 		Coordinators: []string{"head1:7410", "head2:7410", "[::1]:7410"}, AllowedPaths: []string{},
 		JobBridges: []string{"lan"}, Bridges: map[string]string{"lan": "br0"},
 	}
-	want.Storage.MiBPerS, want.Storage.Direct = 1024, true
+	want.Storage.MiBPerS, want.Storage.Direct = 1024, new(true)
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Error(err, diff)
 	}
