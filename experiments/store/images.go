@@ -24,11 +24,16 @@ type images struct {
 	names []string // file names, the same for all generations
 	bytes int64    // size of one generation
 	data  int64    // bytes of the first generation in pages that are not all zeros
+
+	stored string // directory that a tool creates for what it stores
 }
 
 func (in images) generation(g int) string { return filepath.Join(in.dir, fmt.Sprint(g)) }
 
 const clusterName = "store"
+
+// systemMiB is the memory that a guest needs besides its ballast.
+const systemMiB = 144
 
 // takeImages boots guests, takes a checkpoint for each generation, and writes the guests' RAM to
 // files.
@@ -40,10 +45,15 @@ func takeImages(ctx context.Context, o options, dir string, note func(string, ..
 		return in, err
 	}
 	defer func() { err = errors.Join(err, lab.End()) }()
-	app := guests.Cluster{Count: o.guests, Work: guests.RunCanary, Tick: time.Second,
-		Canary: guests.Canary{Rate: 50, SizeBytes: 1000, Length: 20 * time.Minute, Wires: guests.AllWires}}
-	err = lab.BringGuests(ctx, clusterName, o.guestDir, o.memoryMiB, app, func(console []byte) bool {
-		return labrun.LastCanary(console).Received > 0 || o.guests == 1
+	app := guests.Cluster{Count: o.guests, Work: guests.RunDirty, Tick: time.Minute, Writer: guests.Writer{
+		MiB: 8, Rate: 2, BallastMiB: max(0, o.memoryMiB-systemMiB) * 95 / 100, Every: 100 * time.Millisecond,
+	}}
+	err = lab.BringGuests(ctx, clusterName, o.guestDir, o.memoryMiB, app, func(console []byte) (working bool) {
+		labrun.Each(console, func(l guests.Line) {
+			_, reports := l.Body.(guests.Dirty)
+			working = working || reports
+		})
+		return working
 	})
 	if err != nil {
 		return in, err
@@ -141,5 +151,5 @@ func restoreTo(ctx context.Context, rd *repository.Reader, ref repository.Ref, p
 	if err := f.Truncate(ref.Size); err != nil {
 		return err
 	}
-	return rd.ReadImage(ctx, ref, f, repository.ReadOptions{})
+	return rd.ReadImage(ctx, ref, f, repository.ReadOptions{Once: true})
 }

@@ -3,13 +3,16 @@
 // they take, and how long it takes to delete a generation.
 //
 // The images come from checkpoints that the experiment takes of several guests, in several
-// generations. All files are in memory (tmpfs), so no disk is measured. The experiment also
-// measures the parts of Fermata's work separately, to show how much time is spent on anything else.
+// generations. Programs have filled the guests' free memory with bytes that neither compress nor
+// repeat. Images and restored files are in memory (tmpfs), and what the tools store is on a disk.
+// Rates count only pages that are not all zeros. The experiment also measures the parts of
+// Fermata's work separately, to show how much time is spent on anything else.
 //
 // The step "full" stores the first generation, "next" the second and the third, and "unchanged" the
 // third again. "restore" restores the last one, and "prune" forgets the first. Like a node agent,
 // Fermata stores all generations in one process, and asks the file system where the holes are. The
-// other tools read the holes, and restic always encrypts.
+// other tools read the holes, and restic always encrypts. They restore from the page cache, which
+// Fermata bypasses. zstd and qemu-img do not wait for the disk.
 package main
 
 import (
@@ -50,6 +53,7 @@ type options struct {
 	json      bool
 	guestDir  string
 	scratch   string
+	disk      string
 }
 
 // generations is the number of checkpoints whose images are stored.
@@ -60,11 +64,12 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "run one round with two small guests: shows that the experiment works, but measures nothing")
-	fs.IntVar(&o.n, "n", 5, "number of rounds, each with every tool")
-	fs.IntVar(&o.guests, "guests", 4, "number of guests")
-	fs.IntVar(&o.memoryMiB, "memory", 512, "memory of each guest in `MiB`")
+	fs.IntVar(&o.n, "n", 3, "number of rounds, each with every tool")
+	fs.IntVar(&o.guests, "guests", 2, "number of guests")
+	fs.IntVar(&o.memoryMiB, "memory", 320, "memory of each guest in `MiB`")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
-	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files, which should be in memory")
+	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for images, which should be in memory")
+	fs.StringVar(&o.disk, "disk", os.TempDir(), "`directory` for what the tools store")
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
@@ -101,7 +106,7 @@ type row struct {
 	Step      step          `json:"step"`
 	DataBytes int64         `json:"data_bytes"`               // part of Bytes in pages that are not all zeros, by their share in the first generation
 	Bytes     int64         `json:"bytes"`                    // bytes of RAM that the step stores or restores
-	MBPerS    result.Sample `json:"mb_per_s,omitempty"`       // by wall-clock time; none for prune
+	MBPerS    result.Sample `json:"mb_per_s,omitempty"`       // of DataBytes, by wall-clock time; none for prune
 	CoreMBPS  result.Sample `json:"mb_per_s_core,omitempty"`  // by processor time
 	Seconds   result.Sample `json:"seconds"`                  // wall-clock time
 	Processor result.Sample `json:"cpu_s"`                    // processor time
@@ -130,6 +135,12 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return fmt.Errorf("take images: %w", err)
 	}
 	note("%d MB of RAM a generation, %d MB of the first not zero", in.bytes/1e6, in.data/1e6)
+	disk, err := os.MkdirTemp(o.disk, "fermata-store-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(disk)) }()
+	in.stored = filepath.Join(disk, "stored")
 	rows := newTable()
 	tools := allTools()
 	for round := range o.n {
@@ -140,7 +151,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 				return err
 			}
 			measured, err := t.measure(ctx, in, place)
-			if err := errors.Join(err, os.RemoveAll(place)); err != nil {
+			if err := errors.Join(err, os.RemoveAll(place), os.RemoveAll(in.stored)); err != nil {
 				return fmt.Errorf("%s: %w", t.name, err)
 			}
 			rows.add(t.name, in, measured)
@@ -182,8 +193,8 @@ func (t *table) add(tool string, in images, all []measurement) {
 		}
 		r := &t.rows[i]
 		if m.Step != pruning {
-			r.MBPerS = append(r.MBPerS, float64(m.Bytes)/1e6/m.Wall)
-			r.CoreMBPS = append(r.CoreMBPS, float64(m.Bytes)/1e6/m.CPU)
+			r.MBPerS = append(r.MBPerS, float64(r.DataBytes)/1e6/m.Wall)
+			r.CoreMBPS = append(r.CoreMBPS, float64(r.DataBytes)/1e6/m.CPU)
 		}
 		r.Seconds = append(r.Seconds, m.Wall)
 		r.Processor = append(r.Processor, m.CPU)
@@ -213,7 +224,7 @@ func goals(rows []row) []result.Goal {
 	var all []result.Goal
 	for _, peer := range []string{"restic", "borg"} {
 		theirs := find(rows, peer, full)
-		all = append(all, result.AtLeast("full ingest over "+peer+", wall clock", 5, ours.MBPerS.Median()/theirs.MBPerS.Median()))
+		all = append(all, result.AtLeast("full ingest over "+peer+", wall clock", 10, ours.MBPerS.Median()/theirs.MBPerS.Median()))
 	}
 	sealed := find(rows, fermataKey, full)
 	for _, peer := range []string{"restic", "borg"} {
@@ -225,7 +236,6 @@ func goals(rows []row) []result.Goal {
 		result.AtMost("stored over the better of restic and borg, all generations", 1, float64(find(rows, fermataS2, next).Stored)/float64(best)),
 		result.AtLeast("full ingest: its parts alone over what it took", 0.6, ours.OfLimit.Median()),
 		result.AtLeast("unchanged generation, GB/s a core of pages that are looked at", 5, dataPerCore(find(rows, fermataS2, unchanged))),
-		result.AtLeast("restore, GB/s a core of RAM", 1, back.CoreMBPS.Median()/1000),
 		result.AtLeast("restore, GB/s a core of pages that are not zeros", 1, dataPerCore(back)))
 }
 

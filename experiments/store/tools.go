@@ -169,7 +169,7 @@ func (b backup) measure(ctx context.Context, in images, place string) ([]measure
 }
 
 func restic(ctx context.Context, in images, place string) ([]measurement, error) {
-	repo := filepath.Join(place, "repo")
+	repo := in.stored
 	return backup{
 		repo: repo, env: []string{"RESTIC_REPOSITORY=" + repo, "RESTIC_PASSWORD=x", "RESTIC_CACHE_DIR=" + filepath.Join(place, "cache")},
 		create:        []string{"restic", "init"},
@@ -181,7 +181,7 @@ func restic(ctx context.Context, in images, place string) ([]measurement, error)
 }
 
 func borg(ctx context.Context, in images, place string) ([]measurement, error) {
-	repo := filepath.Join(place, "repo")
+	repo := in.stored
 	return backup{
 		repo: repo, env: []string{"BORG_REPO=" + repo, "BORG_BASE_DIR=" + filepath.Join(place, "base"), "BORG_UNKNOWN_UNENCRYPTED_REPO_ACCESS_IS_OK=yes"},
 		create: []string{"borg", "init", "-e", "none"},
@@ -197,7 +197,7 @@ func borg(ctx context.Context, in images, place string) ([]measurement, error) {
 // perFile measures a tool that converts one file to another. there and back return its command
 // lines to store and to restore a file.
 func perFile(ctx context.Context, in images, place string, there, back func(from, to string) []string) ([]measurement, error) {
-	stored, restored := filepath.Join(place, "stored"), filepath.Join(place, "back")
+	stored, restored := in.stored, filepath.Join(place, "back")
 	if err := errors.Join(os.Mkdir(stored, 0o700), os.Mkdir(restored, 0o700)); err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func fermata(compression string) func(context.Context, images, string) ([]measur
 		if err != nil {
 			return nil, err
 		}
-		repo, back := filepath.Join(place, "repo"), filepath.Join(place, "back")
+		repo, back := in.stored, filepath.Join(place, "back")
 		if err := os.Mkdir(back, 0o700); err != nil {
 			return nil, err
 		}

@@ -26,6 +26,7 @@ import (
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
+	"fermata/imageio/vfs"
 	"fermata/vmm/descriptor"
 )
 
@@ -42,6 +43,7 @@ func work(args []string, out io.Writer) error {
 	}
 	compression, encrypted := strings.CutSuffix(args[2], encryptedSuffix)
 	w := &worker{cfg: repository.Config{Dir: args[1], Compression: compression}, in: images{dir: args[3]}, back: args[4]}
+	w.cfg.Direct = true // as in a node agent
 	if encrypted {
 		w.cfg.Key = new(seal.Key) // the value of the key does not matter
 	}
@@ -214,7 +216,7 @@ func (w *worker) put(ctx context.Context) error {
 	}
 	// The result has one row for the second and the third generation.
 	later := sum(w.steps[1:generations]...)
-	limit, err := limits(first, w.in, w.cfg, w.back, w.steps[0].Stored)
+	limit, err := limits(first, w.in, w.cfg, w.cfg.Dir, w.steps[0].Stored)
 	if err != nil {
 		return err
 	}
@@ -327,14 +329,15 @@ func reading(all []memory) (seconds float64) {
 	return seconds
 }
 
-// writing returns the processor time of writing n bytes to a file, rounded up to whole MiB.
+// writing returns the processor time of writing n bytes to a file, rounded up to whole buffers.
 func writing(path string, n int64) (seconds float64, err error) {
-	f, err := os.Create(path)
+	f, err := vfs.OS{Direct: true}.Create(path)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(path)) }()
-	chunk := bytes.Repeat([]byte{1}, 1<<20)
+	chunk := vfs.NewBuffer()[:]
+	clear(chunk) // so that its pages exist
 	begun := cpuSeconds()
 	for ; n > 0; n -= int64(len(chunk)) {
 		if _, err := f.Write(chunk); err != nil {
