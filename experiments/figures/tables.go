@@ -179,6 +179,12 @@ var tables = map[string]table{
 		{"restarts", count},
 		{"intact transfers", largest("transfers")},
 	}},
+	"storage": {result: "storage", command: "restart -parts storage -memory 2048", by: []string{"arm"},
+		columns: []column{
+			{"arm", label("arm")},
+			{"unit", label("unit")},
+			{"time", spread("values")},
+		}},
 	"store": {result: "store", command: "store", by: []string{"tool"}, columns: []column{
 		{"tool", label("tool")},
 		{"store, MB/s", only("step=full", median("mb_per_s"))},
