@@ -133,6 +133,7 @@ func TestUnrecorded_GuestsOnABridge(t *testing.T) {
 	if totals.Doubled != 0 || totals.Reordered != 0 || totals.Corrupt != 0 || totals.Broken != 0 {
 		t.Errorf("after a rollback: %+v, want no errors but losses", totals)
 	}
+	r.wantHeadersOnTAPs()
 	r.agentKeepsGuests()
 	var shown struct {
 		Guests []struct {

@@ -152,12 +152,7 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	if err != nil {
 		return err
 	}
-	cards, err := k.Wire.MakeCards(g)
-	defer func() { err = errors.Join(err, wire.CloseCards(cards)) }()
-	if err != nil {
-		return err
-	}
-	cfg := k.machineConfig(g, disks, cards, memDir)
+	cfg := k.machineConfig(g, disks, nil, memDir)
 	if b.image != nil {
 		if cfg = cfg.Like(b.saved); b.lazyMemory() {
 			cfg = cfg.WithFilesOf(b.saved)
@@ -168,6 +163,12 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	} else if cfg.UEFI, err = b.chooseFirmware(ctx, disks); err != nil {
 		return err
 	}
+	cards, err := k.Wire.MakeCardsFor(g, cfg)
+	defer func() { err = errors.Join(err, wire.CloseCards(cards)) }()
+	if err != nil {
+		return err
+	}
+	cfg.NICs = cards
 	if err := k.Jobs.AddGuest(g.Spec.Job, memDir); err != nil {
 		return err
 	}

@@ -18,11 +18,14 @@ import (
 // MakeCards makes the network cards of a guest. A card on a network is a socket pair, which
 // MakeCards joins to the data plane, gated. A card on a bridge is a TAP device, which bypasses the
 // data plane. Even after an error, the caller must close the returned cards with CloseCards.
-func (w *Wire) MakeCards(g *guest.Guest) ([]qemu.NIC, error) {
+func (w *Wire) MakeCards(g *guest.Guest) ([]qemu.NIC, error) { return w.MakeCardsFor(g, qemu.Config{}) }
+
+// MakeCardsFor is MakeCards for a machine whose cards on bridges may have offloads.
+func (w *Wire) MakeCardsFor(g *guest.Guest, machine qemu.Config) ([]qemu.NIC, error) {
 	var cards []qemu.NIC
 	for _, spec := range g.Spec.Nics {
 		if spec.Bridge != "" {
-			tap, err := w.openTAP(w.Host.Cluster(g.Cluster).Record(), spec.Bridge, spec.Mtu)
+			tap, err := w.openTAP(w.Host.Cluster(g.Cluster).Record(), spec.Bridge, spec.Mtu, machine.Offloads())
 			if err != nil {
 				return cards, fmt.Errorf("card %s: %w", spec.Name, err)
 			}

@@ -24,10 +24,10 @@ const defaultMTU = 1500
 
 // openTAP makes a TAP device on one of the node's bridges. The kernel removes the device when its last
 // descriptor is closed, so a killed process leaves none behind. If the cluster is fenced, the device
-// stays down until Fence is called.
+// stays down until Fence is called. With headers, each frame begins with a virtio-net header.
 //
 // Source: Documentation/networking/tuntap.rst of the kernel.
-func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32) (_ *os.File, err error) {
+func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32, headers bool) (_ *os.File, err error) {
 	master, err := w.Bridge(bridge)
 	if err != nil {
 		return nil, err
@@ -38,7 +38,11 @@ func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32) (_ *os.Fi
 	}
 	request, err := unix.NewIfreq(tapPattern)
 	if err == nil {
-		request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
+		flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI)
+		if headers {
+			flags |= unix.IFF_VNET_HDR
+		}
+		request.SetUint16(flags)
 		err = unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
 	}
 	if err != nil {
@@ -125,7 +129,7 @@ func (w *Wire) openUplink(rec journal.Cluster, u journal.Uplink) error {
 	if err != nil {
 		return err
 	}
-	device, err := w.openTAP(rec, u.Bridge, u.MTU)
+	device, err := w.openTAP(rec, u.Bridge, u.MTU, false)
 	if err != nil {
 		return fmt.Errorf("uplink of network %s: %w", u.Network, err)
 	}

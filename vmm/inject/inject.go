@@ -120,11 +120,18 @@ func threads(pid int) ([]int, error) {
 	}
 	tids := []int{pid}
 	for _, e := range entries {
-		if tid, err := strconv.Atoi(e.Name()); err == nil && tid != pid {
+		if tid, err := strconv.Atoi(e.Name()); err == nil && tid != pid && !isVhost(pid, tid) {
 			tids = append(tids, tid)
 		}
 	}
 	return tids, nil
+}
+
+// isVhost reports whether a thread is a worker of vhost, which is a thread of its owner since Linux 6.4, but never
+// runs in user mode (kernel/vhost_task.c).
+func isVhost(pid, tid int) bool {
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/comm", pid, tid)) // empty if the thread has ended
+	return strings.HasPrefix(string(name), "vhost-")
 }
 
 // forbidden returns the reason why the kernel does not let us trace a process. The kernel

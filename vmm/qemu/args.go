@@ -62,12 +62,8 @@ func (c Config) arguments() []string {
 		}
 	}
 	args = slices.Concat(args, c.flashArguments(), c.standardArguments(), c.diskArguments())
-	for i, n := range c.NICs {
-		backend := "dgram,id=%s,local.type=fd,local.str=%d"
-		if n.TAP {
-			backend = "tap,id=%s,fd=%d"
-		}
-		args = append(args, "-netdev", fmt.Sprintf(backend, netdevID(n.Name), guestFD(i)))
+	for i := range c.NICs {
+		args = append(args, "-netdev", c.netdevArgument(i))
 	}
 	for i, port := range c.ports() {
 		args = append(args, "-chardev", fmt.Sprintf("socket,id=%s,fd=%d,server=on,wait=off", port.id, c.portFD(i)))
@@ -102,6 +98,9 @@ func (c Config) devices() []string {
 			n.Name, netdevID(n.Name), strings.ToLower(n.MAC), bus, firstNICSlot+i)
 		if n.MTU != 0 {
 			card += fmt.Sprintf(",host_mtu=%d", n.MTU)
+		}
+		if n.TAP {
+			card += c.tapProperties()
 		}
 		out = append(out, card)
 	}

@@ -201,8 +201,8 @@ type Image struct {
 // A caller that wants to save the guest must therefore stop sending, wait until
 // the socket is empty (SIOCOUTQ), call Stop, and not send again until Continue.
 //
-// For a card on a TAP device, File is the TAP device and Keep is nil. The host
-// handles its frames.
+// For a card on a TAP device, File is the TAP device (see Config.Offloads). The host
+// handles its frames. Keep is nil, and Launch then looks for vhost-net, or it is /dev/vhost-net.
 type NIC struct {
 	Name string   `json:"name"`
 	MAC  string   `json:"mac"`

@@ -59,10 +59,11 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 		return nil, err
 	}
 	steps.Add(func(context.Context) error { return removeFiles(cfg.blockPaths()...) })
+	closeVhost := cfg.openVhost(vhostDevice)
 	fingerprinted := fingerprintAside(cfg, info)
 	proc, startErr := cfg.start(&steps)
 	d, err := fingerprinted()
-	if err := errors.Join(startErr, err); err != nil {
+	if err := errors.Join(startErr, err, closeVhost()); err != nil {
 		return nil, err
 	}
 	state, err := newState(cfg, d, proc.PID())
@@ -210,7 +211,7 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 	order := []*os.File{files[4], log, log, files[2], files[3]} // consoleFD, qmpFD, watchdogFD
 	for _, n := range c.NICs {
 		keep := n.Keep
-		if n.TAP {
+		if keep == nil {
 			keep = null
 		}
 		order = append(order, n.File, keep) // guestFD, keepFD
