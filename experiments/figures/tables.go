@@ -88,6 +88,12 @@ var tables = map[string]table{
 			{"unit", label("unit")},
 			{"value", spread("values")},
 		}},
+	"tcp": {result: "tcp", command: "tcp", by: []string{"arm"}, columns: []column{
+		{"network", label("arm")},
+		{"MB/s", spread("mb_per_s")},
+		{"round trip, µs", spread("round_trip_us")},
+		{"MPI job, s", spread("mpi_s")},
+	}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
 		{"64 B: frames/ms", only("frame_bytes=64", medianIn(1000, "frames_per_s"))},
