@@ -22,8 +22,7 @@ type Pacer struct {
 	turn sync.Mutex // held during a piece of work and its rest while processors are short
 
 	mu    sync.Mutex
-	short time.Time     // until when processors count as short; guarded by mu
-	hold  time.Duration // for how long they do after a guest was starved; guarded by mu
+	short time.Time // until when processors count as short; guarded by mu
 }
 
 // These are limits for the share of time that the most delayed guest thread waits for a processor.
@@ -40,9 +39,6 @@ const (
 	// shortFor is how long processors count as short after a guest was starved. That is the time
 	// of several pieces of work.
 	shortFor = 50 * time.Millisecond
-	// longestShort bounds that time. It doubles whenever work at full speed starves a guest again at once, because
-	// the guest pays for each such attempt.
-	longestShort = 800 * time.Millisecond
 	// restSlice bounds how long a rest continues after a guest has begun to wait for the work.
 	restSlice = 2 * time.Millisecond
 	// longestRest bounds a rest after a long piece of work.
@@ -122,13 +118,7 @@ func (p *Pacer) look() (share float64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if share, ok = p.starved(); ok && share > starvedShare {
-		switch free := p.now().Sub(p.short); {
-		case free > 2*shortFor:
-			p.hold = shortFor
-		case free >= 0:
-			p.hold = min(2*p.hold, longestShort)
-		}
-		p.short = p.now().Add(p.hold)
+		p.short = p.now().Add(shortFor)
 	}
 	return share, ok
 }
