@@ -152,6 +152,14 @@ func (g inGuest) expand(names []string) (all []string) {
 	return all
 }
 
+// writesInFlight returns how many writes of a file may await their answers. OpenSSH's sshd copies its whole buffer
+// whenever that grows by a packet (sshbuf_allocate in sshbuf.c), so a backlog costs the square of its size, once for
+// each login. Only a large file makes up for that.
+func writesInFlight(size int64) int {
+	const least, most, bytesForOne = 4, 64, 2 << 20
+	return int(min(size>>15+1, max(least, size/bytesForOne), most))
+}
+
 // upload writes the contents of e to the new file temporary.
 func (g inGuest) upload(ctx context.Context, e entry, temporary string, count func(int) error) error {
 	from, err := os.Open(e.from)
@@ -165,7 +173,7 @@ func (g inGuest) upload(ctx context.Context, e entry, temporary string, count fu
 	}
 	source := &counted{file: from, count: count}
 	if err = to.Chmod(e.info.Mode().Perm()); err == nil {
-		_, err = to.ReadFromWithConcurrency(source, min(int(e.info.Size()>>15)+1, 64))
+		_, err = to.ReadFromWithConcurrency(source, writesInFlight(e.info.Size()))
 	}
 	return g.finish(ctx, err, to.Close(), source, e.from, e.to)
 }
