@@ -65,7 +65,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.IntVar(&o.n, "n", 3, "number of checkpoints for each row")
 	fs.IntVar(&o.memoryMiB, "memory", 1024, "`MiB` of the guest's memory")
 	fs.IntVar(&o.rateMB, "rate", 100, "`MB` that the slow storage writes in a second")
-	chosen := fs.String("workloads", "copy,database", "`list` of workloads: boot, copy, compile, database")
+	chosen := fs.String("workloads", "copy", "`list` of workloads: boot, copy, compile, database")
 	tree := fs.String("tree", "/usr", "`directory` that the guest copies")
 	programs := fs.String("programs", "zpipe minigzip", "`targets` that the guest compiles; all: eight programs")
 	dbMiB := fs.Int("database", 64, "`MiB` that the guest writes to its database")
