@@ -61,7 +61,7 @@ func (c Config) arguments() []string {
 			args = append(args, "-append", c.Cmdline)
 		}
 	}
-	args = slices.Concat(args, c.flashArguments(), c.standardArguments(), c.diskArguments())
+	args = slices.Concat(args, c.flashArguments(), c.cueArguments(), c.standardArguments(), c.diskArguments())
 	for i := range c.NICs {
 		args = append(args, "-netdev", c.netdevArgument(i))
 	}

@@ -47,7 +47,7 @@ func (d Fingerprint) uefi() firmware.UEFI {
 
 func (c Config) flashArguments() (args []string) {
 	for unit := range c.flashes() {
-		fd := c.inheritedFD(c.inheritedBlock(len(c.blockPaths()))) + unit // after all other descriptors
+		fd := c.inheritedFD(c.inheritedBlock(len(c.blockPaths()))) + unit // after the RAM blocks
 		args = append(args,
 			"-add-fd", fmt.Sprintf("fd=%d,set=%[1]d", fd),
 			"-blockdev", fmt.Sprintf("driver=file,node-name=flash%d,filename=/dev/fdset/%d,read-only=%s",

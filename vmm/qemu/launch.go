@@ -241,6 +241,12 @@ func (c Config) start(steps *undo.Stack) (*process.Process, error) {
 		return nil, err
 	}
 	order = append(order, flashes...)
+	cues, err := c.listenForCues(steps)
+	files = append(files, cues...)
+	if err != nil {
+		return nil, err
+	}
+	order = append(order, cues...)
 	proc, err := c.startProcess(order, steps)
 	if err != nil {
 		return nil, err

@@ -112,6 +112,9 @@ func (o launched) remove() error {
 	if err != nil {
 		return err
 	}
+	if err := removeFiles(o.Config.cuePaths()...); err != nil {
+		return err
+	}
 	return removeFiles(o.QMPPath, o.WatchdogPath, o.Config.agentPath(), o.Config.toolPath(), o.Config.disksPath(),
 		o.Config.consoleSocketPath(), o.Config.migratedPath(), o.Config.migratedPath()+".tmp",
 		o.Config.statePath()+".tmp", o.Config.statePath())

@@ -44,19 +44,25 @@ func (m *Machine) closeSaver(ctx context.Context) {
 // stopped, because the command also drains block I/O.
 func (m *Machine) Stop(ctx context.Context) error {
 	return m.inTurn(ctx, "stop guest", func() error {
-		status, err := m.command(ctx, "stop", func(s vmm.Status) bool { return s != vmm.StatusRunning && s != vmm.StatusIOError })
+		pause, err := m.monitor.StopOnCue(ctx)
+		if pause == nil && err == nil {
+			pause, err = m.stopAndAsk(ctx)
+		}
 		if err != nil {
 			return err
-		}
-		var pause *monitor.Pause
-		if status == vmm.StatusPaused {
-			if pause, err = m.monitor.WatchPause(ctx); err != nil {
-				return err
-			}
 		}
 		m.pause.Store(pause)
 		return m.disks.Confirm(ctx)
 	})
+}
+
+// stopAndAsk stops the guest and queries its run state. It returns no Pause if the guest has failed.
+func (m *Machine) stopAndAsk(ctx context.Context) (*monitor.Pause, error) {
+	status, err := m.command(ctx, "stop", func(s vmm.Status) bool { return s != vmm.StatusRunning && s != vmm.StatusIOError })
+	if err != nil || status != vmm.StatusPaused {
+		return nil, err
+	}
+	return m.monitor.WatchPause(ctx)
 }
 
 // Continue implements vmm.Machine.
@@ -79,6 +85,13 @@ func (m *Machine) Continue(ctx context.Context) error {
 
 // endPause resumes a guest that this handle has paused, and checks that nobody else has done so.
 func (m *Machine) endPause(ctx context.Context, pause *monitor.Pause) error {
+	switch ended, err := m.monitor.EndOnCue(ctx, pause); {
+	case err != nil:
+		return err
+	case ended:
+		m.pause.Store(nil)
+		return nil
+	}
 	var before qmp.RunState
 	if err := m.monitor.Batch(ctx, &qmp.Call{Name: "query-status", Result: &before}, &qmp.Call{Name: "cont"}); err != nil {
 		return err
@@ -136,25 +149,60 @@ func (m *Machine) ReadySave(ctx context.Context) error {
 // SaveDevices implements vmm.Machine. With SaveMigrate, the block devices are
 // inactive until Continue.
 func (m *Machine) SaveDevices(ctx context.Context) (state []byte, err error) {
-	err = m.inTurn(ctx, "save devices of guest", func() error {
+	err = m.saving(ctx, func() (err error) {
+		state, err = m.saver.Save(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return state, nil
+}
+
+// CaptureDevices is SaveDevices in two parts, to shorten the pause. It does what needs a stopped guest. The returned
+// function does the rest, and must be called before the next ReadySave.
+func (m *Machine) CaptureDevices(ctx context.Context) (devstate.Captured, error) {
+	var captured devstate.Captured
+	err := m.saving(ctx, func() (err error) {
+		captured, err = m.saver.Capture(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (state []byte, err error) {
+		err = m.inTurn(ctx, "save devices of guest", func() (err error) {
+			state, err = captured(ctx)
+			return err
+		})
+		return state, err
+	}, nil
+}
+
+// saving calls save, and checks that the guest is paused from before that call until after it.
+func (m *Machine) saving(ctx context.Context, save func() error) error {
+	return m.inTurn(ctx, "save devices of guest", func() error {
 		if err := m.checkStopped(ctx); err != nil {
 			return err
 		}
 		if err := m.owner.stillSavable(ctx, m.monitor); err != nil {
 			return err
 		}
-		if state, err = m.saver.Save(ctx); err != nil {
+		if err := save(); err != nil {
 			return err
 		}
-		if pause := m.pause.Load(); pause != nil && pause.Resumes() > 0 {
+		pause := m.pause.Load()
+		if pause == nil || pause.Lasts() {
+			return nil
+		}
+		if _, err := m.monitor.State(ctx); err != nil { // its reply follows all events
+			return err
+		}
+		if pause.Resumes() > 0 {
 			return fmt.Errorf("%w: somebody else has resumed it", vmm.ErrNotStopped)
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return state, nil
 }
 
 // LoadDevices implements vmm.Machine.

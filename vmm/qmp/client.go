@@ -152,6 +152,13 @@ func (c *Client) Missed() uint64 { return c.missed.Load() }
 // command returns, the count includes everything that happened before QEMU replied.
 func (c *Client) Resumes() uint64 { return c.resumes.Load() }
 
+// Sent returns how many commands were begun on this connection.
+func (c *Client) Sent() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lastID
+}
+
 // Done returns a channel that is closed when the connection has ended.
 func (c *Client) Done() <-chan struct{} { return c.done }
 

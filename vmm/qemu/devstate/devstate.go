@@ -14,6 +14,7 @@ import (
 	"fermata/vmm"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/ramblock"
+	"fermata/vmm/qmp"
 )
 
 // Machine holds what we must know about a machine to save and load its devices.
@@ -42,6 +43,11 @@ type Saver interface {
 	// Save returns the device state. The guest must be paused. QEMU would stop a running guest
 	// by itself, but at a different instant than the other guests of the cluster.
 	Save(ctx context.Context) ([]byte, error)
+	// Ahead follows Ready, for a machine whose RAM blocks nobody adds or removes. It prepares the next Capture, and
+	// returns the command for which that can use a cue, or nil.
+	Ahead(ctx context.Context) (*qmp.Call, error)
+	// Capture is the part of Save for which the guest must be paused.
+	Capture(ctx context.Context) (Captured, error)
 	// Close releases the resources that are kept for the next Save.
 	Close(ctx context.Context)
 }

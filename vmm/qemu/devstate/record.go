@@ -30,7 +30,7 @@ import (
 // Zeros follow up to the next page boundary. Blocks and stream thus begin on a page
 // boundary, and a repository can deduplicate firmware. The digest covers the record
 // without the blocks' bytes, which are covered by the cheaper checksums in the
-// directory, because all this is computed while the guest is paused.
+// directory.
 //
 // Version 1 has neither blocks nor directory; the stream follows n directly. Decoders
 // reject unknown versions and methods.

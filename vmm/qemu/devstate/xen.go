@@ -22,6 +22,7 @@ type xenSaver struct {
 	file   *saveFile     // for QEMU's stream; nil before the first use
 	blocks *ramblock.Map // nil before the first use
 	memory buffers       // for the next record
+	ahead  *ahead        // for the next Capture; may be nil
 }
 
 // ByXen returns a Saver that uses the command xen-save-devices-state, which does not need Xen. A
@@ -30,6 +31,7 @@ func ByXen(m Machine) Saver { return &xenSaver{Machine: m} }
 
 // Ready creates the file for the next save, and finds the RAM blocks to read with it.
 func (s *xenSaver) Ready(ctx context.Context) error {
+	s.ahead = nil
 	if err := s.findBlocks(ctx); err != nil {
 		return err
 	}
@@ -46,6 +48,7 @@ func (s *xenSaver) Close(ctx context.Context) {
 }
 
 func (s *xenSaver) closeBlocks() {
+	s.ahead = nil
 	if s.blocks != nil {
 		_ = s.blocks.Close() // we have only read from it
 		s.blocks = nil
@@ -79,13 +82,10 @@ func (s *xenSaver) blockBytes() (n int) {
 	return min(n, maxBlockBytes)
 }
 
-// readBlocks reads the blocks that belong to the device state. text is the answer to
-// ramblock.ListCall, obtained while the guest was paused.
-func (s *xenSaver) readBlocks(text string) (blocks []blockBytes, err error) {
-	now, err := ramblock.Parse(text)
-	if err != nil {
-		return nil, err
-	}
+var errTooMuchFirmware = fmt.Errorf("%w: more than %d bytes of firmware and ROMs", vmm.ErrUnsupported, maxBlockBytes)
+
+// readBlocks reads the blocks that belong to the device state. now was listed while the guest was paused.
+func (s *xenSaver) readBlocks(now []ramblock.Block) (blocks []blockBytes, err error) {
 	if err := s.CheckBlocks(now); err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (s *xenSaver) readBlocks(text string) (blocks []blockBytes, err error) {
 			continue
 		}
 		if total += b.Used; total > maxBlockBytes {
-			return nil, fmt.Errorf("%w: more than %d bytes of firmware and ROMs", vmm.ErrUnsupported, maxBlockBytes)
+			return nil, errTooMuchFirmware
 		}
 		data := s.memory.take(int(b.Used))
 		if err := s.blocks.Read(s.blocks.Blocks()[i], data); err != nil {
@@ -109,42 +109,63 @@ func (s *xenSaver) readBlocks(text string) (blocks []blockBytes, err error) {
 	return blocks, nil
 }
 
-// Save makes QEMU write the stream to the file, and reads the blocks that the stream lacks.
+// Save implements Saver.
 func (s *xenSaver) Save(ctx context.Context) ([]byte, error) {
+	s.ahead = nil
 	if err := s.openFile(ctx); err != nil {
 		return nil, err
 	}
-	if s.blocks == nil { // nobody called Ready
-		if err := s.findBlocks(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.file.empty(); err != nil {
-		return nil, err
-	}
-	saved := &qmp.Call{Name: "xen-save-devices-state", Arguments: map[string]any{
-		"filename": fmt.Sprintf("/dev/fdset/%d", s.file.set.ID),
-		"live":     false, // keeps block devices active
-	}}
-	var blocks monitor.Text
-	listed, err := ramblock.ListCall(ctx, s.Monitor, &blocks)
-	if err == nil {
-		err = s.Monitor.Batch(ctx, saved, listed)
-	}
+	state, err := s.captureListed(ctx)
 	if err != nil {
 		return nil, err
 	}
-	state := deviceState{method: methodXen}
-	if state.blocks, err = s.readBlocks(string(blocks)); err != nil {
+	return state.checkAndEncode()
+}
+
+// saveCall returns the command that makes QEMU write the stream to the file.
+func (s *xenSaver) saveCall() *qmp.Call {
+	return &qmp.Call{Name: "xen-save-devices-state", Arguments: map[string]any{
+		"filename": fmt.Sprintf("/dev/fdset/%d", s.file.set.ID),
+		"live":     false, // keeps block devices active
+	}}
+}
+
+// captureListed makes QEMU write the stream to the file, then lists and reads the blocks that the stream lacks.
+func (s *xenSaver) captureListed(ctx context.Context) (state deviceState, err error) {
+	if s.blocks == nil { // nobody called Ready
+		if err := s.findBlocks(ctx); err != nil {
+			return state, err
+		}
+	}
+	if err := s.file.empty(); err != nil {
+		return state, err
+	}
+	var text monitor.Text
+	listed, err := ramblock.ListCall(ctx, s.Monitor, &text)
+	if err == nil {
+		err = s.Monitor.Batch(ctx, s.saveCall(), listed)
+	}
+	if err != nil {
+		return state, err
+	}
+	now, err := ramblock.Parse(string(text))
+	if err != nil {
+		return state, err
+	}
+	state.method = methodXen
+	if state.blocks, err = s.readBlocks(now); err != nil {
+		return state, err
+	}
+	state.stream, err = s.readStream()
+	return state, err
+}
+
+// checkAndEncode returns the record of a state, unless the state could not be restored.
+func (s deviceState) checkAndEncode() ([]byte, error) {
+	if err := checkCards(s.stream); err != nil {
 		return nil, err
 	}
-	if state.stream, err = s.readStream(); err != nil {
-		return nil, err
-	}
-	if err := checkCards(state.stream); err != nil {
-		return nil, err
-	}
-	return state.encode(s.memory.takeRecord()), nil
+	return s.encode(nil), nil
 }
 
 // readStream returns the stream that QEMU has written.
@@ -158,12 +179,7 @@ func (s *xenSaver) readStream() ([]byte, error) {
 	}
 	stream := s.memory.take(int(st.Size()))
 	s.memory.stream = max(s.memory.stream, len(stream))
-	r, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", s.file.file.Fd())) // reopened, because our descriptor is write-only
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	_, err = io.ReadFull(r, stream)
+	_, err = s.file.reader.ReadAt(stream, 0)
 	return stream, err
 }
 
@@ -173,6 +189,7 @@ func (s *xenSaver) readStream() ([]byte, error) {
 type saveFile struct {
 	client *qmp.Client // the connection over which QEMU has got the file
 	file   *os.File    // write-only, because QEMU picks a descriptor with the access mode of its open call
+	reader *os.File
 	set    qmp.FDSet
 }
 
@@ -190,16 +207,16 @@ func (s *xenSaver) openFile(ctx context.Context) error {
 	if err != nil {
 		return os.NewSyscallError("memfd_create", err)
 	}
-	defer unix.Close(fd)
+	reader := os.NewFile(uintptr(fd), "device state")
 	file, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_WRONLY, 0)
 	if err != nil {
-		return err
+		return errors.Join(err, reader.Close())
 	}
 	set, err := client.AddFD(ctx, file)
 	if err != nil {
-		return errors.Join(s.Monitor.Explain(ctx, err), file.Close())
+		return errors.Join(s.Monitor.Explain(ctx, err), file.Close(), reader.Close())
 	}
-	s.file = &saveFile{client: client, file: file, set: set}
+	s.file = &saveFile{client: client, file: file, reader: reader, set: set}
 	return nil
 }
 
@@ -212,7 +229,7 @@ func (s *xenSaver) closeFile(ctx context.Context) {
 	if s.SharedMonitor {
 		_ = s.file.client.RemoveFD(ctx, s.file.set) // the connection may have broken
 	}
-	_ = s.file.file.Close() // its contents are no longer needed
+	_, _ = s.file.file.Close(), s.file.reader.Close() // its contents are no longer needed
 	s.file = nil
 }
 
@@ -228,29 +245,19 @@ func (f *saveFile) empty() error {
 // buffers is memory for saves. It is allocated and touched before the guest is paused, so that
 // page faults do not lengthen the pause.
 type buffers struct {
-	record  []byte // for the next record, which the caller of Save keeps
-	scratch []byte // for the blocks and the stream of the record; reused by later saves
-	free    []byte // the part of scratch that the current save has not used yet
-	stream  int    // size of the longest stream so far, bytes
+	free   []byte // for the blocks and the stream of the next save
+	stream int    // size of the longest stream so far, bytes
 }
 
-const (
-	// firstStream is the space for the stream of a machine's first save.
-	firstStream = 512 << 10
-	// directoryRoom is the space for the parts of a record other than blocks and stream.
-	directoryRoom = 64 << 10
-)
+// firstStream is the space for the stream of a machine's first save.
+const firstStream = 512 << 10
 
 // ready prepares the memory for a save with this many bytes of blocks.
 func (b *buffers) ready(blocks int) {
-	need := blocks + max(firstStream, 2*b.stream)
-	if len(b.scratch) < need {
-		b.scratch = make([]byte, need)
-		clear(b.scratch)
+	b.free = make([]byte, blocks+max(firstStream, 2*b.stream))
+	for i := 0; i < len(b.free); i += pageSize {
+		b.free[i] = 1
 	}
-	b.free = b.scratch
-	b.record = make([]byte, need+directoryRoom)
-	clear(b.record)
 }
 
 // take returns n bytes for the current save. Their content is undefined.
@@ -261,11 +268,4 @@ func (b *buffers) take(n int) []byte {
 	taken := b.free[:n:n]
 	b.free = b.free[n:]
 	return taken
-}
-
-// takeRecord returns the memory for the record and passes its ownership to the caller.
-func (b *buffers) takeRecord() []byte {
-	record := b.record
-	b.record = nil
-	return record
 }

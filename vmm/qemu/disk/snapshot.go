@@ -241,7 +241,7 @@ func (s *Snapshot) Fix(ctx context.Context) (err error) {
 	if s.backup != nil {
 		err = s.startBackup(ctx)
 	} else {
-		err = s.disks.Monitor.Batch(ctx, switchDrive(s.device, s.id+filter))
+		err = s.disks.Monitor.OnCue(ctx, switchDrive(s.device, s.id+filter), nil)
 	}
 	s.fixed = err == nil
 	return err

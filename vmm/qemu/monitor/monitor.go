@@ -47,6 +47,7 @@ type Monitor struct {
 	kind     vmm.Ending   // guarded by mu; of that end
 	settled  bool         // guarded by mu; the machine is not waiting for a device state, and never will again
 	detached bool         // guarded by mu; never reset to false
+	cues     cues         // guarded by mu
 }
 
 // New returns a Monitor for the QEMU process proc, whose monitor listens on socket. log is
@@ -72,12 +73,15 @@ func (m *Monitor) Use(client *qmp.Client) {
 }
 
 // Client returns the current connection. It connects first if there is none, or if the last
-// one has broken.
+// one has broken. It waits for cues that were fired but not answered.
 func (m *Monitor) Client(ctx context.Context) (*qmp.Client, error) {
 	if err := m.dialling.Acquire(ctx, 1); err != nil {
 		return nil, fmt.Errorf("wait for the monitor: %w", context.Cause(ctx))
 	}
 	defer m.dialling.Release(1)
+	if err := m.awaitOverdue(ctx); err != nil {
+		return nil, err
+	}
 	if client, err := m.living(); client != nil || err != nil {
 		return client, err
 	}
@@ -139,6 +143,7 @@ func (m *Monitor) Detach() error {
 	m.mu.Lock()
 	m.detached = true
 	m.mu.Unlock()
+	m.closeAllCues()
 	return m.Close()
 }
 

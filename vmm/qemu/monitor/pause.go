@@ -14,6 +14,9 @@ import (
 type Pause struct {
 	client *qmp.Client
 	before uint64 // client.Resumes at the beginning of the pause
+
+	// witness is the cue that has paused the guest, or nil. Replies to cues do not wait for the events of client.
+	witness *qmp.Cue
 }
 
 // WatchPause begins to follow a guest that the caller has just paused.
@@ -22,7 +25,7 @@ func (m *Monitor) WatchPause(ctx context.Context) (*Pause, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Pause{client, client.Resumes()}, nil
+	return &Pause{client: client, before: client.Resumes()}, nil
 }
 
 // Resumes returns how often the guest was resumed between WatchPause and QEMU's latest reply. If the
@@ -35,6 +38,6 @@ func (p *Pause) Lasts() bool {
 	case <-p.client.Done():
 		return false
 	default:
-		return p.Resumes() == 0
+		return p.Resumes() == 0 && (p.witness == nil || saw(p.witness, "STOP"))
 	}
 }

@@ -14,7 +14,8 @@ import (
 // Map holds the addresses of a machine's blocks in QEMU's process, and reads them there.
 type Map struct {
 	mem    *os.File // /proc/PID/mem of QEMU
-	blocks []Block  // all blocks of the machine
+	pid    int
+	blocks []Block // all blocks of the machine
 }
 
 // Find finds the machine's blocks. The caller must close the Map.
@@ -27,7 +28,7 @@ func Find(ctx context.Context, mon *monitor.Monitor) (*Map, error) {
 	if err != nil {
 		return nil, yama.Explain(err)
 	}
-	return &Map{mem: mem, blocks: blocks}, nil
+	return &Map{mem: mem, pid: mon.PID(), blocks: blocks}, nil
 }
 
 // Close closes the process's memory.
