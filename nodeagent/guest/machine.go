@@ -12,6 +12,7 @@ import (
 	"fermata/protocol/text"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
+	"fermata/vmm/qemu/devstate"
 	"fermata/vmm/qemu/disk"
 )
 
@@ -36,6 +37,12 @@ type Machine interface {
 	// ReadySave prepares for SaveDevices while the guest runs. It returns an error if the machine
 	// cannot be saved.
 	ReadySave(ctx context.Context) error
+	// ReadyPause does a part of the pause's work beforehand; an error only makes the pause longer. ForgetPause
+	// discards what is left of that work.
+	ReadyPause(ctx context.Context) error
+	ForgetPause()
+	// CaptureDevices is SaveDevices, but leaves to its result what can be done after the pause.
+	CaptureDevices(ctx context.Context) (devstate.Captured, error)
 	// CanReloadDevices and ReloadDevices load a device state into a machine that has run.
 	CanReloadDevices(ctx context.Context, state []byte) error
 	ReloadDevices(ctx context.Context, state []byte) error

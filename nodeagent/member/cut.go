@@ -72,11 +72,11 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 			turns.Release(1)
 		}
 	}()
-	ctx, cancel := context.WithTimeoutCause(ctx, s.budget, fault.New(fault.Deadline, "pause budget of %s is used up", s.budget))
-	defer cancel()
 	if err := s.rearm(ctx, g); err != nil { // does most of the work while the ingress is still open
 		return err
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, s.budget, fault.New(fault.Deadline, "pause budget of %s is used up", s.budget))
+	defer cancel()
 	if err := s.gate(ctx, g); err != nil {
 		return err
 	}
@@ -105,11 +105,19 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 	return s.resumeGuest(ctx, g)
 }
 
+// readyPause does as much of a guest's pause beforehand as its machine can.
+func (s *session) readyPause(ctx context.Context, g *guestCut) error {
+	if err := g.Machine.ReadyPause(ctx); err != nil && ctx.Err() == nil {
+		s.node.Host.Log.Info("the pause of a guest will be a little longer", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+	}
+	return context.Cause(ctx)
+}
+
 // stood returns an error if the watchdog may have resumed a guest already, because what was saved
 // of it would not be consistent. The agent does not notice that by its ticks if it was itself
 // stopped for a while. The watchdog measures real time.
 func (s *session) stood(g *guestCut) error {
-	if stood := time.Since(g.times.at(stepStop)); stood > s.budget {
+	if stood := time.Since(g.held); stood > s.budget {
 		return fault.New(fault.Deadline, "paused for %s: pause budget of %s is used up", stood, s.budget)
 	}
 	return nil
@@ -191,11 +199,12 @@ func (s *session) stop(ctx context.Context, g *guestCut) error {
 	if err != nil {
 		return err
 	}
-	g.times.begin(stepStop) // before Hold, which starts the watchdog's timer
+	g.held = time.Now() // before Hold, which starts the watchdog's timer
 	if err := s.node.Watchdog.Hold(g.Machine.State().WatchdogPath, conn, s.budget+watchdogSlack); err != nil {
 		return err
 	}
 	g.phase = stopped
+	g.times.begin(stepStop)
 	switch err := g.Machine.Stop(ctx); {
 	case errors.Is(err, vmm.ErrIOError):
 		return s.node.Host.StallFault(ctx, s.cluster, g.Guest)
@@ -224,7 +233,7 @@ func (s *session) save(ctx context.Context, g *guestCut) (err error) {
 		g.report.ExcludedBytes += uint64(set.Bytes())
 	}
 	g.times.begin(stepDevices)
-	if g.devices, err = g.Machine.SaveDevices(ctx); err != nil {
+	if g.devices, err = g.Machine.CaptureDevices(ctx); err != nil {
 		return err
 	}
 	g.times.begin(stepOther)

@@ -125,7 +125,11 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if err := s.includeBases(ctx, g, gi, meter); err != nil {
 		return nil, err
 	}
-	devices, err := s.putBytes(ctx, storage.KindDevices, storage.KindDevices, g.devices)
+	state, err := g.devices(ctx)
+	if err != nil {
+		return nil, guest.MachineFault(err)
+	}
+	devices, err := s.putBytes(ctx, storage.KindDevices, storage.KindDevices, state)
 	if err != nil {
 		return nil, err
 	}

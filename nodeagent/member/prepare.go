@@ -147,6 +147,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	if err := s.refuseLongPauses(ctx); err != nil { // for the disks that turned out to need a copy
 		return next, err
 	}
+	if err := s.each(ctx, "prepare the pause", s.readyPause); err != nil { // needs the snapshots of the disks
+		return next, err
+	}
 	if err := w.study(ctx, s); err != nil {
 		return next, err
 	}

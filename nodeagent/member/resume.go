@@ -73,6 +73,7 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 	defer g.Hooks.After()
 	if stood {
 		g.times.begin(stepEnd)
+		g.Machine.ForgetPause()
 		g.times.enter(g.report)
 		g.times.log(s.node.Host.Log, "cluster", s.cluster.Name, "epoch", s.epoch, "guest", g.Spec.Name)
 		if err := s.node.Watchdog.Release(g.Machine.State().WatchdogPath); err != nil {

@@ -19,6 +19,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
 	"fermata/vmm"
+	"fermata/vmm/qemu/devstate"
 	"fermata/vmm/uffd"
 )
 
@@ -57,6 +58,7 @@ type guestCut struct {
 
 	phase guestPhase
 	times timeline
+	held  time.Time // since when the watchdog watches it, at the earliest
 
 	memory hashedMemory
 
@@ -65,7 +67,7 @@ type guestCut struct {
 
 	disks   []guest.Disk // that the checkpoint contains
 	volumes []*volume    // memory first
-	devices []byte
+	devices devstate.Captured
 	frames  []recordedFrames
 	ran     bool // the watchdog resumed the guest while it was being saved
 
@@ -124,6 +126,7 @@ func (s *session) discard() error {
 	var errs []error
 	for _, g := range s.guests {
 		g.Hooks.After() // in case the round has ended before the cut
+		g.Machine.ForgetPause()
 		for _, v := range g.volumes {
 			errs = append(errs, v.instant.Close(), v.Disarm())
 		}
