@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
@@ -88,6 +89,7 @@ func (m *member) do(ctx context.Context, action round.Action) {
 		m.save()
 		m.machine.GuestsCut(epoch)
 	case round.SendMarkers:
+		runtime.Gosched() // agents in one process share processors, and this work must not delay the others' cuts
 		for _, node := range action.Members {
 			m.machine.MarkerFrom(epoch, node)
 		}
