@@ -105,9 +105,14 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 	return s.resumeGuest(ctx, g)
 }
 
+// readyPauseBudget limits how long a round waits for readyPause, on which it does not depend.
+const readyPauseBudget = 2 * time.Second
+
 // readyPause does as much of a guest's pause beforehand as its machine can.
 func (s *session) readyPause(ctx context.Context, g *guestCut) error {
-	if err := g.Machine.ReadyPause(ctx); err != nil && ctx.Err() == nil {
+	limited, cancel := context.WithTimeout(ctx, readyPauseBudget)
+	defer cancel()
+	if err := g.Machine.ReadyPause(limited); err != nil && ctx.Err() == nil {
 		s.node.Host.Log.Info("the pause of a guest will be a little longer", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 	}
 	return context.Cause(ctx)

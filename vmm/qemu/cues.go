@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qmp"
@@ -16,9 +15,6 @@ import (
 
 // A launched machine has one more monitor for each command of a pause, where that command waits for its last byte
 // (qmp.Cue). The agent's main monitor and the watchdog's never hold half a command.
-
-// cueTime limits how long ReadyPause waits for QEMU. The pause does not depend on it.
-const cueTime = 2 * time.Second
 
 // cuePaths returns the sockets of the monitors for stop, cont, saving the devices, and each writable disk.
 func (c Config) cuePaths() (paths []string) {
@@ -69,8 +65,6 @@ func (m *Machine) ReadyPause(ctx context.Context) error {
 	if m.state.Foreign != nil { // its owner may change it at any time, and it has no monitors to spare
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, cueTime)
-	defer cancel()
 	return m.inTurn(ctx, "prepare the pause of guest", func() error {
 		m.monitor.Uncue()
 		save, err := m.saver.Ahead(ctx)

@@ -114,13 +114,14 @@ func TestCues_KeepTheirPromises(t *testing.T) {
 		must(t, syscall.Kill(m.PID(), syscall.SIGSTOP))
 		waittest.Until(t, budget, "QEMU to stand still", func() bool { return frozen(m.PID()) })
 		before := m.Commands(t.Context())
-		for _, call := range []func(context.Context) error{m.Stop, m.Continue} {
-			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			if err := call(ctx); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("%v, want context.DeadlineExceeded", err)
-			}
-			cancel()
-			m.ForgetPause()
+		if err := m.Stop(impatient{context.Background()}); !errors.Is(err, qmp.ErrUnanswered) {
+			t.Errorf("stop: %v, want ErrUnanswered", err)
+		}
+		m.ForgetPause()
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if err := m.Continue(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("continue: %v, want context.DeadlineExceeded", err)
 		}
 		must(t, syscall.Kill(m.PID(), syscall.SIGCONT))
 		if n := m.Commands(t.Context()) - before; n != 0 {
@@ -173,6 +174,11 @@ func TestCues_KeepTheirPromises(t *testing.T) {
 		}
 	})
 }
+
+// impatient is a context that ends between the last byte of a cue and its reply. Only the wait for the reply asks Err.
+type impatient struct{ context.Context }
+
+func (impatient) Err() error { return context.DeadlineExceeded }
 
 // frozen reports whether all threads of a process are stopped by a signal.
 func frozen(pid int) bool {
