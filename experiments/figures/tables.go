@@ -28,6 +28,12 @@ var tables = map[string]table{
 		{"durable, s", only(large, medianIn(1000, "durable_ms"))},
 		{"stored, MiB", only(large, medianIn(mib, "stored_bytes"))},
 	}},
+	"floor": {result: "floor", command: "floor -n 15", by: []string{"case"}, columns: []column{
+		{"case", label("case")},
+		{"pause, ms", spread("pause_ms")},
+		{"floor, ms", spread("floor_ms")},
+		{"ratio", median("ratio")},
+	}},
 	"cut": {result: "cut", command: "cut", where: "nodes=2;guests=2|4|8", by: []string{"guests"}, columns: []column{
 		{"guests", label("guests")},
 		{"coloured", only("cut=coloured;slow_node=false", spread("pause_ms"))},
@@ -130,10 +136,13 @@ var tables = map[string]table{
 		{"MTBF known", only("month.learnt=false", spread("month.over_daly"))},
 		{"MTBF learnt", only("month.learnt=true", spread("month.over_daly"))},
 	}},
-	"scale": {result: "scale", command: "scale", by: []string{"nodes"}, columns: []column{
+	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
 		{"nodes", label("nodes")},
 		{"last cut, ms", spread("last_cut_ms")},
+		{"skew, ms", spread("skew_ms")},
 		{"commit, ms", spread("commit_ms")},
+		{"processor ms per node", median("cpu_ms")},
+		{"heartbeats, % of a processor", median("idle_cpu_percent")},
 		{"memory, MiB", median("peak_mib")},
 		{"re-registration, s", median("registered_s")},
 	}},
