@@ -8,7 +8,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -145,13 +144,14 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	note := result.Notes(stderr)
-	if o.scratch, err = os.MkdirTemp(o.scratch, "lost-"); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(o.scratch)) }()
 	if o.binary == "" {
 		note("building fermata")
-		o.binary = filepath.Join(o.scratch, "fermata")
+		dir, err := os.MkdirTemp(o.scratch, "fermata-binary-")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }() // the result is known by then
+		o.binary = filepath.Join(dir, "fermata")
 		if err := labrun.Build(ctx, o.binary); err != nil {
 			return err
 		}
