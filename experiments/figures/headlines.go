@@ -32,8 +32,8 @@ func headlines(kept results) (string, error) {
 	if _, measured := kept["lostwork"]; measured {
 		const writer = "order=sequential;vcpus=1;method="
 		lost := median("lost_ms")
-		text = fmt.Sprintf(`- A guest that rewrites 512 MiB sequentially at full speed loses %s ms of work to a checkpoint, and
-  %s ms to QEMU's background snapshot.
+		text = fmt.Sprintf(`- A guest that rewrites 512 MiB sequentially at full speed loses %s ms of work to a
+  checkpoint, and %s ms to QEMU's background snapshot.
 `, figure("lostwork", writer+"auto", lost), figure("lostwork", writer+"background-snapshot", lost)) + text
 	}
 	return text, errors.Join(errs...)

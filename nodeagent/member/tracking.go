@@ -92,7 +92,8 @@ func (n *Node) beginTracking(ctx context.Context, g *guest.Guest, pauseBudget ti
 		link.Alone = func() error { return n.watch(t) }
 		t.tracker, err = n.Budget.TrackRelayed(g.Machine.PID(), blocks, link)
 	} else {
-		t.tracker, err = n.Budget.Track(ctx, uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend, Threads: int(vcpus)}, blocks)
+		qemu := uffd.Process{PID: g.Machine.PID(), Lend: g.Machine.Lend, Threads: int(vcpus)}
+		t.tracker, err = n.Budget.Track(ctx, qemu, blocks)
 	}
 	t.mu.Unlock()
 	if err != nil {
