@@ -47,13 +47,13 @@ type Monitor struct {
 	kind     vmm.Ending   // guarded by mu; of that end
 	settled  bool         // guarded by mu; the machine is not waiting for a device state, and never will again
 	detached bool         // guarded by mu; never reset to false
-	cues     cues         // guarded by mu
+	cues     *cues        // immutable; its fields are guarded by mu
 }
 
 // New returns a Monitor for the QEMU process proc, whose monitor listens on socket. log is
 // the path of the file with QEMU's own messages, or empty. The caller keeps proc.
 func New(proc *process.Process, socket, log string) *Monitor {
-	return &Monitor{proc: proc, socket: socket, log: log, dialling: semaphore.NewWeighted(1)}
+	return &Monitor{proc: proc, socket: socket, log: log, dialling: semaphore.NewWeighted(1), cues: new(cues)}
 }
 
 // Adopted is New for a QEMU that somebody else has started. The Monitor refuses a socket of another process.
