@@ -87,12 +87,12 @@ var tables = map[string]table{
 			{"lazy, MiB", median("lazy.read_mib")},
 			{"eager, MiB", median("eager.read_mib")},
 		}},
-	"restart": {result: "restart", command: "restart -parts sizes -memory 512,2048 -n 2", by: []string{"arm"},
+	"restart": {result: "restart", command: "restart -parts sizes -memory 512,4096 -n 2", by: []string{"arm"},
 		columns: []column{
 			{"arm", label("arm")},
 			{"unit", label("unit")},
 			{"512 MiB", only("memory_mib=512", spread("values"))},
-			{"2 GiB", only("memory_mib=2048", spread("values"))},
+			{"4 GiB", only("memory_mib=4096", spread("values"))},
 		}},
 	"restart-more": {result: "restart-more", command: "restart -parts slow,cluster,work -n 2", by: []string{"part", "arm"},
 		columns: []column{

@@ -84,7 +84,7 @@ func TestEncoder_SamplesAfterNoise(t *testing.T) {
 	paying := map[string][]byte{
 		"ends of pages": partly(func(_ int, page []byte) { clear(page[3500:]) }),
 		"last pages":    partly(func(i int, page []byte) { clear(page[:i/58*object.PageBytes]) }),
-		"similar pages": partly(func(i int, page []byte) { copy(page[8:], noise(object.PageBytes)) }),
+		"similar pages": partly(func(_ int, page []byte) { copy(page[8:], noise(object.PageBytes)) }),
 	}
 	for _, algorithm := range []Algorithm{S2, Zstd} {
 		e, err := NewEncoder(algorithm, 1)

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	. "fermata/imageio/repository"
+	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/imageio/vfs/faultfs"
 )
@@ -30,7 +30,7 @@ type buffer []byte
 func (b buffer) WriteAt(p []byte, off int64) (int, error) { return copy(b[off:], p), nil }
 
 // readOnce reads the only image of checkpoint 1 as an agent does, and fails the test if it gets wrong bytes.
-func readOnce(t *testing.T, r *Repository, want []byte) error {
+func readOnce(t *testing.T, r *repository.Repository, want []byte) error {
 	t.Helper()
 	m, err := r.Manifest(t.Context(), "web", 1)
 	if err != nil {
@@ -41,7 +41,7 @@ func readOnce(t *testing.T, r *Repository, want []byte) error {
 		return err
 	}
 	got := make(buffer, len(want))
-	err = rd.ReadImage(t.Context(), m.Guests[0].Objects[0].Ref(), got, ReadOptions{Once: true})
+	err = rd.ReadImage(t.Context(), m.Guests[0].Objects[0].Ref(), got, repository.ReadOptions{Once: true})
 	if err == nil && !bytes.Equal(got, want) {
 		t.Error("the image differs from the one that was stored")
 	}
@@ -87,7 +87,7 @@ func cachedBytes(t *testing.T, path string) int {
 
 func TestDirect_LeavesThePageCacheAlone(t *testing.T) {
 	want := append(large(), noise(2, 36<<20)...)
-	cfg := Config{Dir: filepath.Join(t.TempDir(), "repo"), Direct: true, Workers: 1}
+	cfg := repository.Config{Dir: filepath.Join(t.TempDir(), "repo"), Direct: true, Workers: 1}
 	r := mustCreate(t, cfg)
 	mustCheckpoint(t, r.Within(t.Context(), 0), 1, map[string][]byte{"a": want})
 	path, size := largestPack(t, cfg.Dir)
@@ -106,7 +106,7 @@ func TestReadOnce_FindsAFlippedBit(t *testing.T) {
 	want := large()
 	for name, key := range map[string]*seal.Key{"plain": nil, "encrypted": new(seal.Key)} {
 		t.Run(name, func(t *testing.T) {
-			cfg := Config{Dir: filepath.Join(t.TempDir(), "repo"), Direct: true, Key: key, PackBytes: 5 << 20}
+			cfg := repository.Config{Dir: filepath.Join(t.TempDir(), "repo"), Direct: true, Key: key, PackBytes: 5 << 20}
 			r := mustCreate(t, cfg)
 			mustCheckpoint(t, r, 1, map[string][]byte{"a": want})
 			if err := readOnce(t, r, want); err != nil {
@@ -121,8 +121,8 @@ func TestReadOnce_FindsAFlippedBit(t *testing.T) {
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if err := readOnce(t, r, want); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("error %v, want %v", err, ErrCorrupt)
+			if err := readOnce(t, r, want); !errors.Is(err, repository.ErrCorrupt) {
+				t.Errorf("error %v, want %v", err, repository.ErrCorrupt)
 			}
 		})
 	}
@@ -131,7 +131,7 @@ func TestReadOnce_FindsAFlippedBit(t *testing.T) {
 // TestDirect_OnAFaultyFileSystem has several writes in flight, which ext4 and tmpfs do not get.
 func TestDirect_OnAFaultyFileSystem(t *testing.T) {
 	f, dir := mountFaulty(t)
-	base := mustCreate(t, Config{Dir: dir, Direct: true})
+	base := mustCreate(t, repository.Config{Dir: dir, Direct: true})
 	r, images := base.Within(t.Context(), 0), map[string][]byte{"a": large()}
 	var calls atomic.Int32
 	fail := func(which faultfs.Op, first, last int32, errno syscall.Errno) {

@@ -194,7 +194,8 @@ func (c *Cue) await(ctx context.Context, arrived func() bool) error {
 func (c *Cue) Events() ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.read() && len(c.events) < eventQueue {
+	for more := true; more; {
+		more = c.read() && len(c.events) < eventQueue
 	}
 	err := c.broken
 	if err == nil && (len(c.events) == eventQueue || len(c.input) > 0) {
