@@ -4,6 +4,7 @@ package api
 const (
 	FeatureBoot           = "boot"            // firmware, display, rng, vmgenid and cloud_init of GuestSpec
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
+	FeatureFaults         = "faults"          // the calls BeginFault and ReadFaults
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks

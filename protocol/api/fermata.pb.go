@@ -4110,6 +4110,616 @@ func (x *AttachReply) GetEnd() bool {
 	return false
 }
 
+// Fault describes something to be broken on purpose. Package protocol/injection says which fields each kind takes.
+type Fault struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                 // such as "partition", "power-cut" or "disk-stall"
+	Guests []string               `protobuf:"bytes,2,rep,name=guests,proto3" json:"guests,omitempty"`             // that it strikes; on the wire, the senders, and empty means all
+	ForMs  uint64                 `protobuf:"varint,3,opt,name=for_ms,json=forMs,proto3" json:"for_ms,omitempty"` // it is undone after this time; 0 only for kinds that leave nothing to undo
+	Seed   uint64                 `protobuf:"varint,4,opt,name=seed,proto3" json:"seed,omitempty"`                // of all its random choices; the coordinator replaces 0 by a random number
+	// On the wire:
+	To             []string `protobuf:"bytes,5,rep,name=to,proto3" json:"to,omitempty"`                                                   // the receivers; empty: all
+	OneWay         bool     `protobuf:"varint,6,opt,name=one_way,json=oneWay,proto3" json:"one_way,omitempty"`                            // frames in the opposite direction, from to to guests, are spared
+	Shape          string   `protobuf:"bytes,7,opt,name=shape,proto3" json:"shape,omitempty"`                                             // partition: isolate, halves, bridge or ring; the coordinator turns it into links
+	Network        string   `protobuf:"bytes,8,opt,name=network,proto3" json:"network,omitempty"`                                         // empty: all
+	Protocol       string   `protobuf:"bytes,9,opt,name=protocol,proto3" json:"protocol,omitempty"`                                       // tcp, udp, icmp or arp; empty: all frames
+	Port           uint32   `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`                                             // source or destination; 0: any
+	Probability    float64  `protobuf:"fixed64,11,opt,name=probability,proto3" json:"probability,omitempty"`                              // that a matching frame is hit; 0 means 1
+	Count          uint64   `protobuf:"varint,12,opt,name=count,proto3" json:"count,omitempty"`                                           // at most so many frames are hit on each link; flip: the number of bits; 0: no limit, or one bit
+	Skip           uint64   `protobuf:"varint,13,opt,name=skip,proto3" json:"skip,omitempty"`                                             // so many matching frames pass on each link before the first is hit
+	DelayUs        uint64   `protobuf:"varint,14,opt,name=delay_us,json=delayUs,proto3" json:"delay_us,omitempty"`                        // delay; reorder: longest wait for a frame that can overtake
+	JitterUs       uint64   `protobuf:"varint,15,opt,name=jitter_us,json=jitterUs,proto3" json:"jitter_us,omitempty"`                     // delay: at most so much is added at random
+	BytesPerSecond uint64   `protobuf:"varint,16,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"` // bandwidth, for each link; disk-slow
+	// In a guest:
+	Speed   float64      `protobuf:"fixed64,17,opt,name=speed,proto3" json:"speed,omitempty"`                   // slow: the share of the time in which the guest runs
+	StepMs  int64        `protobuf:"varint,18,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`    // clock: added to the guest's clock
+	Memory  *MemoryRange `protobuf:"bytes,19,opt,name=memory,proto3" json:"memory,omitempty"`                   // flip: where; absent: anywhere
+	AfterMs uint64       `protobuf:"varint,20,opt,name=after_ms,json=afterMs,proto3" json:"after_ms,omitempty"` // power-cut: writes are watched for so long before the power fails; part of for_ms
+	Torn    bool         `protobuf:"varint,21,opt,name=torn,proto3" json:"torn,omitempty"`                      // power-cut: some sectors of unflushed writes survive
+	// On a disk:
+	Disk          string `protobuf:"bytes,22,opt,name=disk,proto3" json:"disk,omitempty"`  // empty: all disks that can be written
+	Io            string `protobuf:"bytes,23,opt,name=io,proto3" json:"io,omitempty"`      // read, write or flush; empty: all
+	Iops          uint64 `protobuf:"varint,24,opt,name=iops,proto3" json:"iops,omitempty"` // disk-slow
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fault) Reset() {
+	*x = Fault{}
+	mi := &file_fermata_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fault) ProtoMessage() {}
+
+func (x *Fault) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fault.ProtoReflect.Descriptor instead.
+func (*Fault) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *Fault) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Fault) GetGuests() []string {
+	if x != nil {
+		return x.Guests
+	}
+	return nil
+}
+
+func (x *Fault) GetForMs() uint64 {
+	if x != nil {
+		return x.ForMs
+	}
+	return 0
+}
+
+func (x *Fault) GetSeed() uint64 {
+	if x != nil {
+		return x.Seed
+	}
+	return 0
+}
+
+func (x *Fault) GetTo() []string {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *Fault) GetOneWay() bool {
+	if x != nil {
+		return x.OneWay
+	}
+	return false
+}
+
+func (x *Fault) GetShape() string {
+	if x != nil {
+		return x.Shape
+	}
+	return ""
+}
+
+func (x *Fault) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *Fault) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *Fault) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *Fault) GetProbability() float64 {
+	if x != nil {
+		return x.Probability
+	}
+	return 0
+}
+
+func (x *Fault) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Fault) GetSkip() uint64 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
+func (x *Fault) GetDelayUs() uint64 {
+	if x != nil {
+		return x.DelayUs
+	}
+	return 0
+}
+
+func (x *Fault) GetJitterUs() uint64 {
+	if x != nil {
+		return x.JitterUs
+	}
+	return 0
+}
+
+func (x *Fault) GetBytesPerSecond() uint64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *Fault) GetSpeed() float64 {
+	if x != nil {
+		return x.Speed
+	}
+	return 0
+}
+
+func (x *Fault) GetStepMs() int64 {
+	if x != nil {
+		return x.StepMs
+	}
+	return 0
+}
+
+func (x *Fault) GetMemory() *MemoryRange {
+	if x != nil {
+		return x.Memory
+	}
+	return nil
+}
+
+func (x *Fault) GetAfterMs() uint64 {
+	if x != nil {
+		return x.AfterMs
+	}
+	return 0
+}
+
+func (x *Fault) GetTorn() bool {
+	if x != nil {
+		return x.Torn
+	}
+	return false
+}
+
+func (x *Fault) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *Fault) GetIo() string {
+	if x != nil {
+		return x.Io
+	}
+	return ""
+}
+
+func (x *Fault) GetIops() uint64 {
+	if x != nil {
+		return x.Iops
+	}
+	return 0
+}
+
+// Link is one direction between two guests.
+type Link struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Link) Reset() {
+	*x = Link{}
+	mi := &file_fermata_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Link) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Link) ProtoMessage() {}
+
+func (x *Link) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Link.ProtoReflect.Descriptor instead.
+func (*Link) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *Link) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *Link) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+// Injection is a fault that has been injected.
+type Injection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // unique in its cluster
+	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Fault         *Fault                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	Links         []*Link                `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`                                   // partition: what is cut
+	BegunUnixNs   int64                  `protobuf:"varint,5,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"` // by the coordinator's clock
+	Active        bool                   `protobuf:"varint,6,opt,name=active,proto3" json:"active,omitempty"`
+	Hits          uint64                 `protobuf:"varint,7,opt,name=hits,proto3" json:"hits,omitempty"`       // frames, requests, bits or guests that it has struck
+	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`            // as in Operation
+	Details       []string               `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty"`  // what it did, such as the addresses of flipped bits
+	Unknown       []string               `protobuf:"bytes,10,rep,name=unknown,proto3" json:"unknown,omitempty"` // nodes whose hits are missing, each with the reason
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Injection) Reset() {
+	*x = Injection{}
+	mi := &file_fermata_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Injection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Injection) ProtoMessage() {}
+
+func (x *Injection) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Injection.ProtoReflect.Descriptor instead.
+func (*Injection) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *Injection) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Injection) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Injection) GetFault() *Fault {
+	if x != nil {
+		return x.Fault
+	}
+	return nil
+}
+
+func (x *Injection) GetLinks() []*Link {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *Injection) GetBegunUnixNs() int64 {
+	if x != nil {
+		return x.BegunUnixNs
+	}
+	return 0
+}
+
+func (x *Injection) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *Injection) GetHits() uint64 {
+	if x != nil {
+		return x.Hits
+	}
+	return 0
+}
+
+func (x *Injection) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *Injection) GetDetails() []string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+func (x *Injection) GetUnknown() []string {
+	if x != nil {
+		return x.Unknown
+	}
+	return nil
+}
+
+type InjectRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Fault         *Fault                 `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
+	RequestId     string                 `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // as in CheckpointRequest; becomes the ID of the injection
+	DryRun        bool                   `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`         // only check that the fault could be injected
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InjectRequest) Reset() {
+	*x = InjectRequest{}
+	mi := &file_fermata_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InjectRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InjectRequest) ProtoMessage() {}
+
+func (x *InjectRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
+func (*InjectRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *InjectRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *InjectRequest) GetFault() *Fault {
+	if x != nil {
+		return x.Fault
+	}
+	return nil
+}
+
+func (x *InjectRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *InjectRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type ListInjectionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListInjectionsRequest) Reset() {
+	*x = ListInjectionsRequest{}
+	mi := &file_fermata_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListInjectionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListInjectionsRequest) ProtoMessage() {}
+
+func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
+func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *ListInjectionsRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+type ClearInjectionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Ids           []string               `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"` // empty: all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClearInjectionsRequest) Reset() {
+	*x = ClearInjectionsRequest{}
+	mi := &file_fermata_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClearInjectionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClearInjectionsRequest) ProtoMessage() {}
+
+func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
+func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *ClearInjectionsRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ClearInjectionsRequest) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type Injections struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Injections    []*Injection           `protobuf:"bytes,1,rep,name=injections,proto3" json:"injections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Injections) Reset() {
+	*x = Injections{}
+	mi := &file_fermata_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Injections) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Injections) ProtoMessage() {}
+
+func (x *Injections) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Injections.ProtoReflect.Descriptor instead.
+func (*Injections) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *Injections) GetInjections() []*Injection {
+	if x != nil {
+		return x.Injections
+	}
+	return nil
+}
+
 type TraceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -4120,7 +4730,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4132,7 +4742,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4145,7 +4755,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -4173,7 +4783,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4795,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4808,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -4237,7 +4847,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4859,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4872,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -4339,7 +4949,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4351,7 +4961,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4364,7 +4974,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Event) GetStep() string {
@@ -4518,7 +5128,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +5140,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +5153,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Cluster) GetName() string {
@@ -4668,7 +5278,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4680,7 +5290,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4693,7 +5303,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -4829,7 +5439,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4841,7 +5451,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4854,7 +5464,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NICStatus) GetName() string {
@@ -4993,7 +5603,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5615,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5628,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -5274,7 +5884,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5286,7 +5896,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5299,7 +5909,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GuestReport) GetName() string {
@@ -5618,7 +6228,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5630,7 +6240,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +6253,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DiskReport) GetName() string {
@@ -5716,7 +6326,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +6338,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +6351,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -5869,7 +6479,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5881,7 +6491,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5894,7 +6504,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -5948,7 +6558,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6570,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6583,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -6029,7 +6639,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6041,7 +6651,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6054,7 +6664,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Damage) GetObject() string {
@@ -6114,7 +6724,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6126,7 +6736,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6139,7 +6749,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -6337,7 +6947,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6349,7 +6959,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6362,7 +6972,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -6407,7 +7017,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6419,7 +7029,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6432,7 +7042,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Processor) GetAccel() string {
@@ -6482,7 +7092,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +7104,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6507,7 +7117,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -6544,7 +7154,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +7166,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +7179,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -6616,7 +7226,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6628,7 +7238,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6641,7 +7251,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -6705,7 +7315,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6717,7 +7327,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6730,7 +7340,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -6766,7 +7376,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +7388,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +7401,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -6831,7 +7441,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6843,7 +7453,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6856,7 +7466,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -6927,7 +7537,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6939,7 +7549,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6952,7 +7562,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -6984,7 +7594,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7606,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7619,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -7046,7 +7656,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7668,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7681,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -7109,7 +7719,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7121,7 +7731,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7134,7 +7744,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -7159,7 +7769,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7781,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7794,343 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
+}
+
+type BeginFaultRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Fence   *Fence                 `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	Cluster string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Epoch   uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"` // in which the incarnation began
+	Id      string                 `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
+	// fault is valid and has a seed. Its time runs from the arrival of this request. On the wire, the node acts on
+	// the frames for its own guests. Other kinds name only guests of this node.
+	Fault         *Fault       `protobuf:"bytes,5,opt,name=fault,proto3" json:"fault,omitempty"`
+	Links         []*Link      `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`                           // partition: replaces guests, to, one_way and shape
+	Cards         []*GuestCard `protobuf:"bytes,7,rep,name=cards,proto3" json:"cards,omitempty"`                           // on the wire: all cards of the cluster on the fabric
+	CheckOnly     bool         `protobuf:"varint,8,opt,name=check_only,json=checkOnly,proto3" json:"check_only,omitempty"` // change nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginFaultRequest) Reset() {
+	*x = BeginFaultRequest{}
+	mi := &file_fermata_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginFaultRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginFaultRequest) ProtoMessage() {}
+
+func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
+func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *BeginFaultRequest) GetFence() *Fence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *BeginFaultRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *BeginFaultRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *BeginFaultRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BeginFaultRequest) GetFault() *Fault {
+	if x != nil {
+		return x.Fault
+	}
+	return nil
+}
+
+func (x *BeginFaultRequest) GetLinks() []*Link {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *BeginFaultRequest) GetCards() []*GuestCard {
+	if x != nil {
+		return x.Cards
+	}
+	return nil
+}
+
+func (x *BeginFaultRequest) GetCheckOnly() bool {
+	if x != nil {
+		return x.CheckOnly
+	}
+	return false
+}
+
+// GuestCard says whose card an address is.
+type GuestCard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
+	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
+	Mac           []byte                 `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"` // 6 bytes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GuestCard) Reset() {
+	*x = GuestCard{}
+	mi := &file_fermata_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GuestCard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GuestCard) ProtoMessage() {}
+
+func (x *GuestCard) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
+func (*GuestCard) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *GuestCard) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *GuestCard) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *GuestCard) GetMac() []byte {
+	if x != nil {
+		return x.Mac
+	}
+	return nil
+}
+
+// FaultState is one node's part of an Injection.
+type FaultState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Active        bool                   `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`
+	Hits          uint64                 `protobuf:"varint,3,opt,name=hits,proto3" json:"hits,omitempty"`
+	Details       []string               `protobuf:"bytes,4,rep,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FaultState) Reset() {
+	*x = FaultState{}
+	mi := &file_fermata_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FaultState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FaultState) ProtoMessage() {}
+
+func (x *FaultState) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
+func (*FaultState) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *FaultState) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *FaultState) GetActive() bool {
+	if x != nil {
+		return x.Active
+	}
+	return false
+}
+
+func (x *FaultState) GetHits() uint64 {
+	if x != nil {
+		return x.Hits
+	}
+	return 0
+}
+
+func (x *FaultState) GetDetails() []string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+type ReadFaultsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fence         *Fence                 `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
+	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Undo          []string               `protobuf:"bytes,3,rep,name=undo,proto3" json:"undo,omitempty"` // IDs; unknown ones are ignored
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadFaultsRequest) Reset() {
+	*x = ReadFaultsRequest{}
+	mi := &file_fermata_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadFaultsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadFaultsRequest) ProtoMessage() {}
+
+func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
+func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *ReadFaultsRequest) GetFence() *Fence {
+	if x != nil {
+		return x.Fence
+	}
+	return nil
+}
+
+func (x *ReadFaultsRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ReadFaultsRequest) GetUndo() []string {
+	if x != nil {
+		return x.Undo
+	}
+	return nil
+}
+
+type ReadFaultsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Faults        []*FaultState          `protobuf:"bytes,1,rep,name=faults,proto3" json:"faults,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadFaultsReply) Reset() {
+	*x = ReadFaultsReply{}
+	mi := &file_fermata_proto_msgTypes[98]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadFaultsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadFaultsReply) ProtoMessage() {}
+
+func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[98]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
+func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{98}
+}
+
+func (x *ReadFaultsReply) GetFaults() []*FaultState {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
 }
 
 // GuestSpec describes the virtual machine of a guest completely.
@@ -7227,7 +8173,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7239,7 +8185,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7252,7 +8198,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -7457,7 +8403,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +8415,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7482,7 +8428,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -7526,7 +8472,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7538,7 +8484,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +8497,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -7594,7 +8540,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7606,7 +8552,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7619,7 +8565,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *User) GetUid() uint32 {
@@ -7657,7 +8603,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7669,7 +8615,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7682,7 +8628,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -7731,7 +8677,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7743,7 +8689,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7756,7 +8702,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -7808,7 +8754,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7820,7 +8766,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7833,7 +8779,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -7942,7 +8888,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8900,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7967,7 +8913,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NICSpec) GetName() string {
@@ -8019,7 +8965,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8031,7 +8977,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8044,7 +8990,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Peer) GetNode() string {
@@ -8079,7 +9025,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8091,7 +9037,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8104,7 +9050,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -8151,7 +9097,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8163,7 +9109,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8176,7 +9122,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -8306,7 +9252,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8318,7 +9264,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8331,7 +9277,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -8366,7 +9312,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8378,7 +9324,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8391,7 +9337,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -8435,7 +9381,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8447,7 +9393,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8460,7 +9406,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -8546,7 +9492,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8558,7 +9504,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8571,7 +9517,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -8605,7 +9551,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8617,7 +9563,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8630,7 +9576,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -8656,7 +9602,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8668,7 +9614,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8681,7 +9627,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -8701,7 +9647,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8713,7 +9659,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8726,7 +9672,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -8752,7 +9698,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8764,7 +9710,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8777,7 +9723,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -8797,7 +9743,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8809,7 +9755,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8822,7 +9768,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -8847,7 +9793,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +9805,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8872,7 +9818,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -8887,7 +9833,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8899,7 +9845,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8912,7 +9858,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -8962,7 +9908,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8974,7 +9920,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8987,7 +9933,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -9092,7 +10038,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9104,7 +10050,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9117,7 +10063,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -9154,7 +10100,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9166,7 +10112,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9179,7 +10125,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -9211,7 +10157,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9223,7 +10169,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9236,7 +10182,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 type PersistRoundRequest struct {
@@ -9248,7 +10194,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9260,7 +10206,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9273,7 +10219,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -9294,7 +10240,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9306,7 +10252,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9319,7 +10265,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -9359,7 +10305,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9371,7 +10317,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9384,7 +10330,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -9460,7 +10406,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9472,7 +10418,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9485,7 +10431,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -9565,7 +10511,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9577,7 +10523,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9590,7 +10536,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -9643,7 +10589,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9655,7 +10601,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9668,7 +10614,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -9723,7 +10669,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9735,7 +10681,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9748,7 +10694,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -9773,7 +10719,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9785,7 +10731,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9798,7 +10744,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -10068,7 +11014,64 @@ const file_fermata_proto_rawDesc = "" +
 	"\vAttachReply\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\bR\x03end\"B\n" +
+	"\x03end\x18\x03 \x01(\bR\x03end\"\xdc\x04\n" +
+	"\x05Fault\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06guests\x18\x02 \x03(\tR\x06guests\x12\x15\n" +
+	"\x06for_ms\x18\x03 \x01(\x04R\x05forMs\x12\x12\n" +
+	"\x04seed\x18\x04 \x01(\x04R\x04seed\x12\x0e\n" +
+	"\x02to\x18\x05 \x03(\tR\x02to\x12\x17\n" +
+	"\aone_way\x18\x06 \x01(\bR\x06oneWay\x12\x14\n" +
+	"\x05shape\x18\a \x01(\tR\x05shape\x12\x18\n" +
+	"\anetwork\x18\b \x01(\tR\anetwork\x12\x1a\n" +
+	"\bprotocol\x18\t \x01(\tR\bprotocol\x12\x12\n" +
+	"\x04port\x18\n" +
+	" \x01(\rR\x04port\x12 \n" +
+	"\vprobability\x18\v \x01(\x01R\vprobability\x12\x14\n" +
+	"\x05count\x18\f \x01(\x04R\x05count\x12\x12\n" +
+	"\x04skip\x18\r \x01(\x04R\x04skip\x12\x19\n" +
+	"\bdelay_us\x18\x0e \x01(\x04R\adelayUs\x12\x1b\n" +
+	"\tjitter_us\x18\x0f \x01(\x04R\bjitterUs\x12(\n" +
+	"\x10bytes_per_second\x18\x10 \x01(\x04R\x0ebytesPerSecond\x12\x14\n" +
+	"\x05speed\x18\x11 \x01(\x01R\x05speed\x12\x17\n" +
+	"\astep_ms\x18\x12 \x01(\x03R\x06stepMs\x12/\n" +
+	"\x06memory\x18\x13 \x01(\v2\x17.fermata.v1.MemoryRangeR\x06memory\x12\x19\n" +
+	"\bafter_ms\x18\x14 \x01(\x04R\aafterMs\x12\x12\n" +
+	"\x04torn\x18\x15 \x01(\bR\x04torn\x12\x12\n" +
+	"\x04disk\x18\x16 \x01(\tR\x04disk\x12\x0e\n" +
+	"\x02io\x18\x17 \x01(\tR\x02io\x12\x12\n" +
+	"\x04iops\x18\x18 \x01(\x04R\x04iops\"*\n" +
+	"\x04Link\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\"\x9a\x02\n" +
+	"\tInjection\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12'\n" +
+	"\x05fault\x18\x03 \x01(\v2\x11.fermata.v1.FaultR\x05fault\x12&\n" +
+	"\x05links\x18\x04 \x03(\v2\x10.fermata.v1.LinkR\x05links\x12\"\n" +
+	"\rbegun_unix_ns\x18\x05 \x01(\x03R\vbegunUnixNs\x12\x16\n" +
+	"\x06active\x18\x06 \x01(\bR\x06active\x12\x12\n" +
+	"\x04hits\x18\a \x01(\x04R\x04hits\x12\x0e\n" +
+	"\x02by\x18\b \x01(\tR\x02by\x12\x18\n" +
+	"\adetails\x18\t \x03(\tR\adetails\x12\x18\n" +
+	"\aunknown\x18\n" +
+	" \x03(\tR\aunknown\"\x8a\x01\n" +
+	"\rInjectRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12'\n" +
+	"\x05fault\x18\x02 \x01(\v2\x11.fermata.v1.FaultR\x05fault\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\tR\trequestId\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"1\n" +
+	"\x15ListInjectionsRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\"D\n" +
+	"\x16ClearInjectionsRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x10\n" +
+	"\x03ids\x18\x02 \x03(\tR\x03ids\"C\n" +
+	"\n" +
+	"Injections\x125\n" +
+	"\n" +
+	"injections\x18\x01 \x03(\v2\x15.fermata.v1.InjectionR\n" +
+	"injections\"B\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"e\n" +
@@ -10398,7 +11401,33 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xea\x06\n" +
+	"\x0fDescribeRequest\"\x99\x02\n" +
+	"\x11BeginFaultRequest\x12'\n" +
+	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\x12'\n" +
+	"\x05fault\x18\x05 \x01(\v2\x11.fermata.v1.FaultR\x05fault\x12&\n" +
+	"\x05links\x18\x06 \x03(\v2\x10.fermata.v1.LinkR\x05links\x12+\n" +
+	"\x05cards\x18\a \x03(\v2\x15.fermata.v1.GuestCardR\x05cards\x12\x1d\n" +
+	"\n" +
+	"check_only\x18\b \x01(\bR\tcheckOnly\"M\n" +
+	"\tGuestCard\x12\x14\n" +
+	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
+	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
+	"\x03mac\x18\x03 \x01(\fR\x03mac\"b\n" +
+	"\n" +
+	"FaultState\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06active\x18\x02 \x01(\bR\x06active\x12\x12\n" +
+	"\x04hits\x18\x03 \x01(\x04R\x04hits\x12\x18\n" +
+	"\adetails\x18\x04 \x03(\tR\adetails\"j\n" +
+	"\x11ReadFaultsRequest\x12'\n" +
+	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
+	"\x04undo\x18\x03 \x03(\tR\x04undo\"A\n" +
+	"\x0fReadFaultsReply\x12.\n" +
+	"\x06faults\x18\x01 \x03(\v2\x16.fermata.v1.FaultStateR\x06faults\"\xea\x06\n" +
 	"\tGuestSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05accel\x18\x02 \x01(\tR\x05accel\x12\x18\n" +
@@ -10685,7 +11714,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xde\x12\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xb6\x14\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -10720,13 +11749,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"Screenshot\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12;\n" +
 	"\x05Trace\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12@\n" +
-	"\x06Attach\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12D\n" +
+	"\x06Attach\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12:\n" +
+	"\x06Inject\x12\x19.fermata.v1.InjectRequest\x1a\x15.fermata.v1.Injection\x12K\n" +
+	"\x0eListInjections\x12!.fermata.v1.ListInjectionsRequest\x1a\x16.fermata.v1.Injections\x12M\n" +
+	"\x0fClearInjections\x12\".fermata.v1.ClearInjectionsRequest\x1a\x16.fermata.v1.Injections\x12D\n" +
 	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
 	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
 	"\bRegistry\x12B\n" +
-	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xa7\b\n" +
+	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xb6\t\n" +
 	"\x04Node\x12=\n" +
 	"\bDescribe\x12\x1b.fermata.v1.DescribeRequest\x1a\x14.fermata.v1.NodeInfo\x12N\n" +
 	"\vCheckGuests\x12\x1e.fermata.v1.CheckGuestsRequest\x1a\x1d.fermata.v1.CheckGuestsUpdate0\x01\x12Q\n" +
@@ -10739,7 +11771,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"ReadScreen\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12A\n" +
 	"\vTraceFrames\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12E\n" +
-	"\vAttachGuest\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12N\n" +
+	"\vAttachGuest\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12C\n" +
+	"\n" +
+	"BeginFault\x12\x1d.fermata.v1.BeginFaultRequest\x1a\x16.fermata.v1.FaultState\x12H\n" +
+	"\n" +
+	"ReadFaults\x12\x1d.fermata.v1.ReadFaultsRequest\x1a\x1b.fermata.v1.ReadFaultsReply\x12N\n" +
 	"\fPrepareRound\x12\x1f.fermata.v1.PrepareRoundRequest\x1a\x1d.fermata.v1.PrepareRoundReply\x12B\n" +
 	"\bCutRound\x12\x1b.fermata.v1.CutRoundRequest\x1a\x19.fermata.v1.CutRoundReply\x12Q\n" +
 	"\fPersistRound\x12\x1f.fermata.v1.PersistRoundRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
@@ -10758,7 +11794,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 126)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -10829,78 +11865,90 @@ var file_fermata_proto_goTypes = []any{
 	(*AttachRequest)(nil),           // 66: fermata.v1.AttachRequest
 	(*AttachTarget)(nil),            // 67: fermata.v1.AttachTarget
 	(*AttachReply)(nil),             // 68: fermata.v1.AttachReply
-	(*TraceRequest)(nil),            // 69: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 70: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 71: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 72: fermata.v1.Event
-	(*Cluster)(nil),                 // 73: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 74: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 75: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 76: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 77: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 78: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 79: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 80: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 81: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 82: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 83: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 84: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 85: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 86: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 87: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 88: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 89: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 90: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 91: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 92: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 93: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 94: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 95: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 96: fermata.v1.DescribeRequest
-	(*GuestSpec)(nil),               // 97: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 98: fermata.v1.CloudInit
-	(*Topology)(nil),                // 99: fermata.v1.Topology
-	(*User)(nil),                    // 100: fermata.v1.User
-	(*GuestHooks)(nil),              // 101: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 102: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 103: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 104: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 105: fermata.v1.Peer
-	(*PeerCard)(nil),                // 106: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 107: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 108: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 109: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 110: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 111: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 112: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 113: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 114: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 115: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 116: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 117: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 118: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 119: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 120: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 121: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 122: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 123: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 124: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 125: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 126: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 127: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 128: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 129: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 130: fermata.v1.FinishRoundReply
-	nil,                             // 131: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 132: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 133: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 134: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 135: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*Fault)(nil),                   // 69: fermata.v1.Fault
+	(*Link)(nil),                    // 70: fermata.v1.Link
+	(*Injection)(nil),               // 71: fermata.v1.Injection
+	(*InjectRequest)(nil),           // 72: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 73: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 74: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 75: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 76: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 77: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 78: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 79: fermata.v1.Event
+	(*Cluster)(nil),                 // 80: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 81: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 82: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 83: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 84: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 85: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 86: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 87: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 88: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 89: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 90: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 91: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 92: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 93: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 94: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 95: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 96: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 97: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 98: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 99: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 100: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 101: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 102: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 103: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 104: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 105: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 106: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 107: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 108: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 109: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 110: fermata.v1.CloudInit
+	(*Topology)(nil),                // 111: fermata.v1.Topology
+	(*User)(nil),                    // 112: fermata.v1.User
+	(*GuestHooks)(nil),              // 113: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 114: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 115: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 116: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 117: fermata.v1.Peer
+	(*PeerCard)(nil),                // 118: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 119: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 120: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 121: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 122: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 123: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 124: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 125: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 126: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 127: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 128: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 129: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 130: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 131: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 132: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 133: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 134: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 135: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 136: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 137: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 138: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 139: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 140: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 141: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 142: fermata.v1.FinishRoundReply
+	nil,                             // 143: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 144: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 145: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 146: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 147: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	10,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	73,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	131, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	80,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	143, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	21,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	28,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -10911,205 +11959,226 @@ var file_fermata_proto_depIdxs = []int32{
 	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	76,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	132, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	83,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	144, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	133, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	145, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	83,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	90,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	51,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
 	56,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
 	57,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
 	57,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
 	67,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	71,  // 27: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	73,  // 28: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	76,  // 29: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	79,  // 30: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	81,  // 31: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	50,  // 32: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 33: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	74,  // 34: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	91,  // 35: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	74,  // 36: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	30,  // 37: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 38: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	33,  // 39: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	10,  // 40: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	7,   // 41: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	75,  // 42: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 43: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	21,  // 44: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	134, // 45: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	77,  // 46: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 47: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	78,  // 48: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	80,  // 49: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	23,  // 50: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	22,  // 51: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	78,  // 52: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	82,  // 53: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	74,  // 54: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	91,  // 55: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	84,  // 56: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	10,  // 57: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	135, // 58: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	85,  // 59: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	86,  // 60: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 61: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 62: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	89,  // 63: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	90,  // 64: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	87,  // 65: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	83,  // 66: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	95,  // 67: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	94,  // 68: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	94,  // 69: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	95,  // 70: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	103, // 71: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	104, // 72: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	102, // 73: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	101, // 74: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	10,  // 75: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	100, // 76: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	99,  // 77: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	98,  // 78: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	128, // 79: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	106, // 80: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	95,  // 81: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	97,  // 82: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	105, // 83: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	126, // 84: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	87,  // 85: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	88,  // 86: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 87: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 88: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 89: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	107, // 90: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	111, // 91: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	22,  // 92: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	95,  // 93: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	95,  // 94: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	74,  // 95: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	95,  // 96: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	95,  // 97: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	118, // 98: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 99: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 100: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	118, // 101: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	118, // 102: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	125, // 103: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	126, // 104: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	77,  // 105: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	128, // 106: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	102, // 107: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	127, // 108: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	111, // 109: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	118, // 110: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	16,  // 111: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	17,  // 112: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	19,  // 113: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	20,  // 114: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	24,  // 115: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	25,  // 116: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	27,  // 117: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	31,  // 118: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	34,  // 119: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	34,  // 120: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	35,  // 121: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	37,  // 122: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	39,  // 123: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	40,  // 124: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	41,  // 125: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	43,  // 126: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	44,  // 127: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	45,  // 128: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	47,  // 129: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	48,  // 130: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	49,  // 131: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	52,  // 132: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	54,  // 133: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	58,  // 134: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	60,  // 135: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	61,  // 136: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	62,  // 137: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	64,  // 138: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	69,  // 139: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	66,  // 140: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	11,  // 141: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	12,  // 142: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	14,  // 143: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	92,  // 144: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	96,  // 145: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	108, // 146: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	107, // 147: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	112, // 148: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	114, // 149: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	116, // 150: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	62,  // 151: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	64,  // 152: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	69,  // 153: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	66,  // 154: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	119, // 155: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	121, // 156: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	123, // 157: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	129, // 158: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	73,  // 159: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	18,  // 160: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	73,  // 161: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	72,  // 162: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	72,  // 163: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	26,  // 164: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	73,  // 165: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	73,  // 166: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	72,  // 167: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	57,  // 168: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	36,  // 169: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	38,  // 170: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	76,  // 171: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	72,  // 172: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	42,  // 173: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	72,  // 174: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	72,  // 175: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	46,  // 176: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	83,  // 177: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	83,  // 178: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	72,  // 179: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	53,  // 180: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	55,  // 181: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	59,  // 182: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	57,  // 183: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	57,  // 184: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	63,  // 185: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	65,  // 186: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	70,  // 187: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	68,  // 188: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	72,  // 189: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	13,  // 190: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	15,  // 191: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	93,  // 192: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	83,  // 193: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	109, // 194: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	110, // 195: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	113, // 196: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	115, // 197: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	117, // 198: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	63,  // 199: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	65,  // 200: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	70,  // 201: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	68,  // 202: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	120, // 203: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	122, // 204: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	124, // 205: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	130, // 206: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	159, // [159:207] is the sub-list for method output_type
-	111, // [111:159] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	114, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	69,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	70,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	69,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	71,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	78,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	80,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	83,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	86,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	88,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	50,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	81,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	98,  // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	81,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	30,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	33,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	10,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	7,   // 46: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	82,  // 47: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 48: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	21,  // 49: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	146, // 50: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	84,  // 51: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 52: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	85,  // 53: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	87,  // 54: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	23,  // 55: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	22,  // 56: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	85,  // 57: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	89,  // 58: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	81,  // 59: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	98,  // 60: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	91,  // 61: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	10,  // 62: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	147, // 63: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	92,  // 64: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	93,  // 65: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 66: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 67: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	96,  // 68: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	97,  // 69: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	94,  // 70: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	90,  // 71: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	102, // 72: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	101, // 73: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	101, // 74: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	102, // 75: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	102, // 76: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	69,  // 77: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	70,  // 78: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	105, // 79: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	102, // 80: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	106, // 81: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	115, // 82: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	116, // 83: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	114, // 84: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	113, // 85: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	10,  // 86: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	112, // 87: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	111, // 88: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	110, // 89: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	140, // 90: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	118, // 91: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	102, // 92: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	109, // 93: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	117, // 94: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	138, // 95: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	94,  // 96: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	95,  // 97: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 98: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 99: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 100: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	119, // 101: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	123, // 102: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	22,  // 103: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	102, // 104: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	102, // 105: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	81,  // 106: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	102, // 107: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	102, // 108: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	130, // 109: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 110: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 111: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	130, // 112: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	130, // 113: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	137, // 114: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	138, // 115: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	84,  // 116: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	140, // 117: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	114, // 118: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	139, // 119: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	123, // 120: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	130, // 121: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	16,  // 122: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	17,  // 123: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	19,  // 124: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	20,  // 125: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	24,  // 126: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	25,  // 127: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	27,  // 128: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	31,  // 129: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	34,  // 130: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	34,  // 131: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	35,  // 132: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	37,  // 133: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	39,  // 134: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	40,  // 135: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	41,  // 136: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	43,  // 137: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	44,  // 138: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	45,  // 139: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	47,  // 140: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	48,  // 141: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	49,  // 142: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	52,  // 143: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	54,  // 144: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	58,  // 145: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	60,  // 146: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	61,  // 147: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	62,  // 148: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	64,  // 149: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	76,  // 150: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	66,  // 151: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	72,  // 152: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	73,  // 153: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	74,  // 154: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	11,  // 155: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	12,  // 156: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	14,  // 157: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	99,  // 158: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	103, // 159: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	120, // 160: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	119, // 161: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	124, // 162: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	126, // 163: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	128, // 164: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	62,  // 165: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	64,  // 166: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	76,  // 167: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	66,  // 168: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	104, // 169: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	107, // 170: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	131, // 171: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	133, // 172: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	135, // 173: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	141, // 174: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	80,  // 175: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	18,  // 176: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	80,  // 177: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	79,  // 178: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	79,  // 179: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	26,  // 180: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	80,  // 181: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	80,  // 182: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	79,  // 183: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	57,  // 184: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	36,  // 185: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	38,  // 186: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	83,  // 187: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	79,  // 188: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	42,  // 189: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	79,  // 190: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	79,  // 191: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	46,  // 192: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	90,  // 193: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	90,  // 194: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	79,  // 195: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	53,  // 196: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	55,  // 197: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	59,  // 198: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	57,  // 199: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	57,  // 200: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	63,  // 201: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	65,  // 202: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	77,  // 203: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	68,  // 204: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	71,  // 205: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	75,  // 206: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	75,  // 207: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	79,  // 208: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	13,  // 209: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	15,  // 210: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	100, // 211: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	90,  // 212: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	121, // 213: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	122, // 214: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	125, // 215: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	127, // 216: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	129, // 217: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	63,  // 218: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	65,  // 219: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	77,  // 220: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	68,  // 221: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	106, // 222: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	108, // 223: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	132, // 224: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	134, // 225: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	136, // 226: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	142, // 227: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	175, // [175:228] is the sub-list for method output_type
+	122, // [122:175] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -11118,7 +12187,7 @@ func file_fermata_proto_init() {
 		return
 	}
 	file_fermata_proto_msgTypes[24].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[62].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[69].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -11131,7 +12200,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   126,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -56,6 +56,9 @@ const (
 	Operator_Screenshot_FullMethodName       = "/fermata.v1.Operator/Screenshot"
 	Operator_Trace_FullMethodName            = "/fermata.v1.Operator/Trace"
 	Operator_Attach_FullMethodName           = "/fermata.v1.Operator/Attach"
+	Operator_Inject_FullMethodName           = "/fermata.v1.Operator/Inject"
+	Operator_ListInjections_FullMethodName   = "/fermata.v1.Operator/ListInjections"
+	Operator_ClearInjections_FullMethodName  = "/fermata.v1.Operator/ClearInjections"
 	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
 	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
@@ -127,6 +130,13 @@ type OperatorClient interface {
 	// Attach connects the caller to a TCP port or the console of a guest, in both directions. The call outlasts
 	// checkpoints. It fails with class aborted when the cluster is rolled back, restarted or stopped.
 	Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error)
+	// Inject begins a fault in a running cluster, on all nodes or on none. The nodes undo it when its time is up.
+	// It also ends when the cluster is rolled back, restarted or stopped. It is in no checkpoint.
+	Inject(ctx context.Context, in *InjectRequest, opts ...grpc.CallOption) (*Injection, error)
+	// ListInjections returns the faults of the cluster's present incarnation, oldest first.
+	ListInjections(ctx context.Context, in *ListInjectionsRequest, opts ...grpc.CallOption) (*Injections, error)
+	// ClearInjections undoes faults before their time, and returns them with their final counts.
+	ClearInjections(ctx context.Context, in *ClearInjectionsRequest, opts ...grpc.CallOption) (*Injections, error)
 	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
 	// checkpoint, or boots it if there is none. Only jobs may call it.
 	BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
@@ -538,6 +548,36 @@ func (c *operatorClient) Attach(ctx context.Context, opts ...grpc.CallOption) (g
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_AttachClient = grpc.BidiStreamingClient[AttachRequest, AttachReply]
 
+func (c *operatorClient) Inject(ctx context.Context, in *InjectRequest, opts ...grpc.CallOption) (*Injection, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Injection)
+	err := c.cc.Invoke(ctx, Operator_Inject_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) ListInjections(ctx context.Context, in *ListInjectionsRequest, opts ...grpc.CallOption) (*Injections, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Injections)
+	err := c.cc.Invoke(ctx, Operator_ListInjections_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) ClearInjections(ctx context.Context, in *ClearInjectionsRequest, opts ...grpc.CallOption) (*Injections, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Injections)
+	err := c.cc.Invoke(ctx, Operator_ClearInjections_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorClient) BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[11], Operator_BeginAttempt_FullMethodName, cOpts...)
@@ -643,6 +683,13 @@ type OperatorServer interface {
 	// Attach connects the caller to a TCP port or the console of a guest, in both directions. The call outlasts
 	// checkpoints. It fails with class aborted when the cluster is rolled back, restarted or stopped.
 	Attach(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error
+	// Inject begins a fault in a running cluster, on all nodes or on none. The nodes undo it when its time is up.
+	// It also ends when the cluster is rolled back, restarted or stopped. It is in no checkpoint.
+	Inject(context.Context, *InjectRequest) (*Injection, error)
+	// ListInjections returns the faults of the cluster's present incarnation, oldest first.
+	ListInjections(context.Context, *ListInjectionsRequest) (*Injections, error)
+	// ClearInjections undoes faults before their time, and returns them with their final counts.
+	ClearInjections(context.Context, *ClearInjectionsRequest) (*Injections, error)
 	// BeginAttempt gives the calling job its cluster, on its nodes. It restarts the cluster from its newest
 	// checkpoint, or boots it if there is none. Only jobs may call it.
 	BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error
@@ -750,6 +797,15 @@ func (UnimplementedOperatorServer) Trace(*TraceRequest, grpc.ServerStreamingServ
 }
 func (UnimplementedOperatorServer) Attach(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error {
 	return status.Error(codes.Unimplemented, "method Attach not implemented")
+}
+func (UnimplementedOperatorServer) Inject(context.Context, *InjectRequest) (*Injection, error) {
+	return nil, status.Error(codes.Unimplemented, "method Inject not implemented")
+}
+func (UnimplementedOperatorServer) ListInjections(context.Context, *ListInjectionsRequest) (*Injections, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListInjections not implemented")
+}
+func (UnimplementedOperatorServer) ClearInjections(context.Context, *ClearInjectionsRequest) (*Injections, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClearInjections not implemented")
 }
 func (UnimplementedOperatorServer) BeginAttempt(*BeginAttemptRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method BeginAttempt not implemented")
@@ -1240,6 +1296,60 @@ func _Operator_Attach_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Operator_AttachServer = grpc.BidiStreamingServer[AttachRequest, AttachReply]
 
+func _Operator_Inject_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(InjectRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).Inject(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_Inject_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).Inject(ctx, req.(*InjectRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_ListInjections_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListInjectionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ListInjections(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ListInjections_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ListInjections(ctx, req.(*ListInjectionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_ClearInjections_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClearInjectionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ClearInjections(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ClearInjections_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ClearInjections(ctx, req.(*ClearInjectionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operator_BeginAttempt_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BeginAttemptRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1369,6 +1479,18 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Screenshot",
 			Handler:    _Operator_Screenshot_Handler,
+		},
+		{
+			MethodName: "Inject",
+			Handler:    _Operator_Inject_Handler,
+		},
+		{
+			MethodName: "ListInjections",
+			Handler:    _Operator_ListInjections_Handler,
+		},
+		{
+			MethodName: "ClearInjections",
+			Handler:    _Operator_ClearInjections_Handler,
 		},
 		{
 			MethodName: "EndAttempt",
@@ -1562,6 +1684,8 @@ const (
 	Node_ReadScreen_FullMethodName    = "/fermata.v1.Node/ReadScreen"
 	Node_TraceFrames_FullMethodName   = "/fermata.v1.Node/TraceFrames"
 	Node_AttachGuest_FullMethodName   = "/fermata.v1.Node/AttachGuest"
+	Node_BeginFault_FullMethodName    = "/fermata.v1.Node/BeginFault"
+	Node_ReadFaults_FullMethodName    = "/fermata.v1.Node/ReadFaults"
 	Node_PrepareRound_FullMethodName  = "/fermata.v1.Node/PrepareRound"
 	Node_CutRound_FullMethodName      = "/fermata.v1.Node/CutRound"
 	Node_PersistRound_FullMethodName  = "/fermata.v1.Node/PersistRound"
@@ -1592,6 +1716,10 @@ type NodeClient interface {
 	TraceFrames(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
 	// AttachGuest is like Attach, for a guest on this node.
 	AttachGuest(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error)
+	// BeginFault does this node's part of an injection, completely or not at all. It is idempotent by the ID.
+	BeginFault(ctx context.Context, in *BeginFaultRequest, opts ...grpc.CallOption) (*FaultState, error)
+	// ReadFaults undoes the faults that the request names, and returns all that the node has begun in the incarnation.
+	ReadFaults(ctx context.Context, in *ReadFaultsRequest, opts ...grpc.CallOption) (*ReadFaultsReply, error)
 	// PrepareRound returns when the node's guests can be cut.
 	PrepareRound(ctx context.Context, in *PrepareRoundRequest, opts ...grpc.CallOption) (*PrepareRoundReply, error)
 	// CutRound returns when the node's guests have been cut and run again.
@@ -1749,6 +1877,26 @@ func (c *nodeClient) AttachGuest(ctx context.Context, opts ...grpc.CallOption) (
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_AttachGuestClient = grpc.BidiStreamingClient[AttachRequest, AttachReply]
 
+func (c *nodeClient) BeginFault(ctx context.Context, in *BeginFaultRequest, opts ...grpc.CallOption) (*FaultState, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FaultState)
+	err := c.cc.Invoke(ctx, Node_BeginFault_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) ReadFaults(ctx context.Context, in *ReadFaultsRequest, opts ...grpc.CallOption) (*ReadFaultsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReadFaultsReply)
+	err := c.cc.Invoke(ctx, Node_ReadFaults_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) PrepareRound(ctx context.Context, in *PrepareRoundRequest, opts ...grpc.CallOption) (*PrepareRoundReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PrepareRoundReply)
@@ -1822,6 +1970,10 @@ type NodeServer interface {
 	TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
 	// AttachGuest is like Attach, for a guest on this node.
 	AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error
+	// BeginFault does this node's part of an injection, completely or not at all. It is idempotent by the ID.
+	BeginFault(context.Context, *BeginFaultRequest) (*FaultState, error)
+	// ReadFaults undoes the faults that the request names, and returns all that the node has begun in the incarnation.
+	ReadFaults(context.Context, *ReadFaultsRequest) (*ReadFaultsReply, error)
 	// PrepareRound returns when the node's guests can be cut.
 	PrepareRound(context.Context, *PrepareRoundRequest) (*PrepareRoundReply, error)
 	// CutRound returns when the node's guests have been cut and run again.
@@ -1869,6 +2021,12 @@ func (UnimplementedNodeServer) TraceFrames(*TraceRequest, grpc.ServerStreamingSe
 }
 func (UnimplementedNodeServer) AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error {
 	return status.Error(codes.Unimplemented, "method AttachGuest not implemented")
+}
+func (UnimplementedNodeServer) BeginFault(context.Context, *BeginFaultRequest) (*FaultState, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginFault not implemented")
+}
+func (UnimplementedNodeServer) ReadFaults(context.Context, *ReadFaultsRequest) (*ReadFaultsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReadFaults not implemented")
 }
 func (UnimplementedNodeServer) PrepareRound(context.Context, *PrepareRoundRequest) (*PrepareRoundReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method PrepareRound not implemented")
@@ -2044,6 +2202,42 @@ func _Node_AttachGuest_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_AttachGuestServer = grpc.BidiStreamingServer[AttachRequest, AttachReply]
 
+func _Node_BeginFault_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BeginFaultRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).BeginFault(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_BeginFault_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).BeginFault(ctx, req.(*BeginFaultRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_ReadFaults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReadFaultsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ReadFaults(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ReadFaults_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ReadFaults(ctx, req.(*ReadFaultsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_PrepareRound_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PrepareRoundRequest)
 	if err := dec(in); err != nil {
@@ -2135,6 +2329,14 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadScreen",
 			Handler:    _Node_ReadScreen_Handler,
+		},
+		{
+			MethodName: "BeginFault",
+			Handler:    _Node_BeginFault_Handler,
+		},
+		{
+			MethodName: "ReadFaults",
+			Handler:    _Node_ReadFaults_Handler,
 		},
 		{
 			MethodName: "PrepareRound",
