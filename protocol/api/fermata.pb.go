@@ -7809,6 +7809,7 @@ type BeginFaultRequest struct {
 	Links         []*Link      `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`                           // partition: replaces guests, to, one_way and shape
 	Cards         []*GuestCard `protobuf:"bytes,7,rep,name=cards,proto3" json:"cards,omitempty"`                           // on the wire: all cards of the cluster on the fabric
 	CheckOnly     bool         `protobuf:"varint,8,opt,name=check_only,json=checkOnly,proto3" json:"check_only,omitempty"` // change nothing
+	Whole         *Injection   `protobuf:"bytes,9,opt,name=whole,proto3" json:"whole,omitempty"`                           // of which this is a part, without links and counts; the node only keeps it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7899,6 +7900,13 @@ func (x *BeginFaultRequest) GetCheckOnly() bool {
 	return false
 }
 
+func (x *BeginFaultRequest) GetWhole() *Injection {
+	if x != nil {
+		return x.Whole
+	}
+	return nil
+}
+
 // GuestCard says whose card an address is.
 type GuestCard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7967,6 +7975,7 @@ type FaultState struct {
 	Active        bool                   `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`
 	Hits          uint64                 `protobuf:"varint,3,opt,name=hits,proto3" json:"hits,omitempty"`
 	Details       []string               `protobuf:"bytes,4,rep,name=details,proto3" json:"details,omitempty"`
+	Whole         *Injection             `protobuf:"bytes,5,opt,name=whole,proto3" json:"whole,omitempty"` // as in BeginFaultRequest, so that any coordinator can list the faults
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8025,6 +8034,13 @@ func (x *FaultState) GetHits() uint64 {
 func (x *FaultState) GetDetails() []string {
 	if x != nil {
 		return x.Details
+	}
+	return nil
+}
+
+func (x *FaultState) GetWhole() *Injection {
+	if x != nil {
+		return x.Whole
 	}
 	return nil
 }
@@ -11401,7 +11417,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\x99\x02\n" +
+	"\x0fDescribeRequest\"\xc6\x02\n" +
 	"\x11BeginFaultRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -11411,17 +11427,19 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05links\x18\x06 \x03(\v2\x10.fermata.v1.LinkR\x05links\x12+\n" +
 	"\x05cards\x18\a \x03(\v2\x15.fermata.v1.GuestCardR\x05cards\x12\x1d\n" +
 	"\n" +
-	"check_only\x18\b \x01(\bR\tcheckOnly\"M\n" +
+	"check_only\x18\b \x01(\bR\tcheckOnly\x12+\n" +
+	"\x05whole\x18\t \x01(\v2\x15.fermata.v1.InjectionR\x05whole\"M\n" +
 	"\tGuestCard\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x03 \x01(\fR\x03mac\"b\n" +
+	"\x03mac\x18\x03 \x01(\fR\x03mac\"\x8f\x01\n" +
 	"\n" +
 	"FaultState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12\x12\n" +
 	"\x04hits\x18\x03 \x01(\x04R\x04hits\x12\x18\n" +
-	"\adetails\x18\x04 \x03(\tR\adetails\"j\n" +
+	"\adetails\x18\x04 \x03(\tR\adetails\x12+\n" +
+	"\x05whole\x18\x05 \x01(\v2\x15.fermata.v1.InjectionR\x05whole\"j\n" +
 	"\x11ReadFaultsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -12026,159 +12044,161 @@ var file_fermata_proto_depIdxs = []int32{
 	69,  // 77: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
 	70,  // 78: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
 	105, // 79: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	102, // 80: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	106, // 81: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	115, // 82: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	116, // 83: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	114, // 84: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	113, // 85: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	10,  // 86: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	112, // 87: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	111, // 88: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	110, // 89: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	140, // 90: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	118, // 91: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	102, // 92: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	109, // 93: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	117, // 94: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	138, // 95: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	94,  // 96: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	95,  // 97: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 98: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 99: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 100: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	119, // 101: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	123, // 102: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	22,  // 103: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	102, // 104: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	102, // 105: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	81,  // 106: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	102, // 107: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	102, // 108: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	130, // 109: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 110: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 111: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	130, // 112: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	130, // 113: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	137, // 114: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	138, // 115: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	84,  // 116: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	140, // 117: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	114, // 118: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	139, // 119: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	123, // 120: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	130, // 121: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	16,  // 122: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	17,  // 123: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	19,  // 124: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	20,  // 125: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	24,  // 126: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	25,  // 127: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	27,  // 128: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	31,  // 129: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	34,  // 130: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	34,  // 131: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	35,  // 132: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	37,  // 133: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	39,  // 134: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	40,  // 135: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	41,  // 136: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	43,  // 137: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	44,  // 138: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	45,  // 139: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	47,  // 140: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	48,  // 141: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	49,  // 142: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	52,  // 143: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	54,  // 144: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	58,  // 145: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	60,  // 146: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	61,  // 147: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	62,  // 148: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	64,  // 149: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 150: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	66,  // 151: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	72,  // 152: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	73,  // 153: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	74,  // 154: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	11,  // 155: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	12,  // 156: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	14,  // 157: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	99,  // 158: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	103, // 159: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	120, // 160: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	119, // 161: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	124, // 162: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	126, // 163: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	128, // 164: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	62,  // 165: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	64,  // 166: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 167: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	66,  // 168: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	104, // 169: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	107, // 170: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	131, // 171: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	133, // 172: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	135, // 173: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	141, // 174: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	80,  // 175: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	18,  // 176: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	80,  // 177: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	79,  // 178: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	79,  // 179: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	26,  // 180: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	80,  // 181: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	80,  // 182: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	79,  // 183: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	57,  // 184: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	36,  // 185: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	38,  // 186: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	83,  // 187: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	79,  // 188: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	42,  // 189: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	79,  // 190: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	79,  // 191: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	46,  // 192: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	90,  // 193: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	90,  // 194: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	79,  // 195: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	53,  // 196: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	55,  // 197: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	59,  // 198: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	57,  // 199: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	57,  // 200: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	63,  // 201: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	65,  // 202: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	77,  // 203: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	68,  // 204: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	71,  // 205: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	75,  // 206: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	75,  // 207: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	79,  // 208: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	13,  // 209: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	15,  // 210: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	100, // 211: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	90,  // 212: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	121, // 213: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	122, // 214: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	125, // 215: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	127, // 216: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	129, // 217: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	63,  // 218: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	65,  // 219: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	77,  // 220: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	68,  // 221: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	106, // 222: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	108, // 223: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	132, // 224: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	134, // 225: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	136, // 226: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	142, // 227: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	175, // [175:228] is the sub-list for method output_type
-	122, // [122:175] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	71,  // 80: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	71,  // 81: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	102, // 82: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	106, // 83: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	115, // 84: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	116, // 85: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	114, // 86: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	113, // 87: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	10,  // 88: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	112, // 89: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	111, // 90: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	110, // 91: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	140, // 92: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	118, // 93: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	102, // 94: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	109, // 95: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	117, // 96: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	138, // 97: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	94,  // 98: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	95,  // 99: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 100: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 101: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 102: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	119, // 103: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	123, // 104: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	22,  // 105: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	102, // 106: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	102, // 107: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	81,  // 108: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	102, // 109: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	102, // 110: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	130, // 111: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 112: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 113: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	130, // 114: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	130, // 115: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	137, // 116: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	138, // 117: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	84,  // 118: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	140, // 119: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	114, // 120: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	139, // 121: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	123, // 122: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	130, // 123: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	16,  // 124: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	17,  // 125: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	19,  // 126: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	20,  // 127: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	24,  // 128: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	25,  // 129: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	27,  // 130: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	31,  // 131: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	34,  // 132: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	34,  // 133: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	35,  // 134: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	37,  // 135: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	39,  // 136: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	40,  // 137: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	41,  // 138: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	43,  // 139: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	44,  // 140: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	45,  // 141: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	47,  // 142: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	48,  // 143: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	49,  // 144: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	52,  // 145: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	54,  // 146: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	58,  // 147: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	60,  // 148: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	61,  // 149: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	62,  // 150: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	64,  // 151: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	76,  // 152: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	66,  // 153: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	72,  // 154: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	73,  // 155: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	74,  // 156: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	11,  // 157: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	12,  // 158: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	14,  // 159: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	99,  // 160: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	103, // 161: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	120, // 162: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	119, // 163: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	124, // 164: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	126, // 165: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	128, // 166: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	62,  // 167: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	64,  // 168: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	76,  // 169: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	66,  // 170: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	104, // 171: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	107, // 172: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	131, // 173: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	133, // 174: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	135, // 175: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	141, // 176: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	80,  // 177: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	18,  // 178: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	80,  // 179: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	79,  // 180: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	79,  // 181: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	26,  // 182: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	80,  // 183: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	80,  // 184: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	79,  // 185: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	57,  // 186: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	36,  // 187: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	38,  // 188: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	83,  // 189: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	79,  // 190: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	42,  // 191: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	79,  // 192: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	79,  // 193: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	46,  // 194: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	90,  // 195: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	90,  // 196: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	79,  // 197: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	53,  // 198: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	55,  // 199: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	59,  // 200: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	57,  // 201: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	57,  // 202: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	63,  // 203: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	65,  // 204: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	77,  // 205: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	68,  // 206: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	71,  // 207: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	75,  // 208: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	75,  // 209: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	79,  // 210: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	13,  // 211: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	15,  // 212: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	100, // 213: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	90,  // 214: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	121, // 215: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	122, // 216: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	125, // 217: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	127, // 218: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	129, // 219: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	63,  // 220: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	65,  // 221: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	77,  // 222: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	68,  // 223: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	106, // 224: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	108, // 225: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	132, // 226: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	134, // 227: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	136, // 228: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	142, // 229: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	177, // [177:230] is the sub-list for method output_type
+	124, // [124:177] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
