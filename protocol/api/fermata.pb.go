@@ -4679,6 +4679,7 @@ func (x *ClearInjectionsRequest) GetIds() []string {
 type Injections struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Injections    []*Injection           `protobuf:"bytes,1,rep,name=injections,proto3" json:"injections,omitempty"`
+	Silent        []string               `protobuf:"bytes,2,rep,name=silent,proto3" json:"silent,omitempty"` // nodes that have not answered, each with the reason; their faults may be missing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4716,6 +4717,13 @@ func (*Injections) Descriptor() ([]byte, []int) {
 func (x *Injections) GetInjections() []*Injection {
 	if x != nil {
 		return x.Injections
+	}
+	return nil
+}
+
+func (x *Injections) GetSilent() []string {
+	if x != nil {
+		return x.Silent
 	}
 	return nil
 }
@@ -11082,12 +11090,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"D\n" +
 	"\x16ClearInjectionsRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x10\n" +
-	"\x03ids\x18\x02 \x03(\tR\x03ids\"C\n" +
+	"\x03ids\x18\x02 \x03(\tR\x03ids\"[\n" +
 	"\n" +
 	"Injections\x125\n" +
 	"\n" +
 	"injections\x18\x01 \x03(\v2\x15.fermata.v1.InjectionR\n" +
-	"injections\"B\n" +
+	"injections\x12\x16\n" +
+	"\x06silent\x18\x02 \x03(\tR\x06silent\"B\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\"e\n" +
