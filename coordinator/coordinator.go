@@ -18,6 +18,7 @@ import (
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
+	"fermata/coordinator/injections"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/job"
 	"fermata/coordinator/keeper"
@@ -69,6 +70,7 @@ type leadership struct {
 	keeper     *keeper.Keeper
 	history    *history.History
 	admin      nodeadmin.Admin
+	injector   *injections.Injector
 	jobs       *job.Jobs
 }
 
@@ -353,6 +355,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
 	})
 	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
+	l.injector = injections.New(injections.Config{Term: t, Store: c.store, Nodes: c.nodes, History: l.history})
 	if err := l.nodes.Inherit(ctx); err != nil {
 		return nil, err
 	}

@@ -17,6 +17,7 @@
 //	keeper       checkpoints, recovers, deletes and verifies without a command
 //	job          gives clusters to the attempts of batch jobs
 //	nodeadmin    cordons, drains and forgets nodes
+//	injections   begins, lists and clears faults in clusters
 //	inventory    knows the nodes and their leases
 //	status       answers queries, on every coordinator
 //	relay        connects callers to ports and consoles of guests

@@ -89,6 +89,7 @@ type cluster struct {
 	guests   map[string]*guest
 	peers    []*api.Peer
 	member   *member // nil: there are no guests
+	injected []*injected
 
 	// The history of all rounds, by epoch. A member only knows the newest round.
 	persisted map[uint64]bool // the node has stored its image
@@ -98,6 +99,7 @@ type cluster struct {
 // destroy ends the cluster's guests and their round.
 func (c *cluster) destroy() {
 	c.guests, c.member, c.released, c.clocked = map[string]*guest{}, nil, false, false
+	c.injected = nil
 }
 
 // guest is a machine with a few pages of memory.

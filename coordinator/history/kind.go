@@ -20,11 +20,12 @@ const (
 	Uncordon         = "uncordon"
 	Drain            = "drain"
 	Forget           = "forget"
+	Inject           = "inject"
 )
 
 var operationKinds = []string{
 	Create, Delete, Start, Stop, Checkpoint, Restart, Recovery, Policy, Verify, Scrub, DeleteCheckpoint, Retention,
-	Cordon, Uncordon, Drain, Forget,
+	Cordon, Uncordon, Drain, Forget, Inject,
 }
 
 // The entry for the end of an operation has the operation's kind, followed by one of these.
@@ -43,6 +44,7 @@ const (
 	GuestHung         = "guest-hung"
 	GuestWaiting      = "guest-waiting" // for lazy memory that does not arrive
 	GuestPoweredOff   = "guest-powered-off"
+	FaultEnded        = "fault-ended" // one that was injected
 	Fenced            = "fenced"
 	Damage            = "damage"
 	PurgeNear         = "purge-near" // the site may soon purge files that checkpoints need
@@ -56,7 +58,7 @@ const (
 func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
-		GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned,
+		GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned, FaultEnded,
 	}
 	for _, k := range operationKinds {
 		kinds = append(kinds, k+Done, k+Failed)
