@@ -38,6 +38,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newRestartCommand(op),
 		newRollbackCommand(op),
 		newBranchCommand(op),
+		newInjectCommand(op),
 		newTraceCommand(op),
 		newSSHCommand(op),
 		newExecCommand(op),

@@ -1,0 +1,185 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/cmd/internal/view"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/injection"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+// faultPoll is the time between two questions whether a fault has ended.
+const faultPoll = 100 * time.Millisecond
+
+func newInjectCommand(o *operator) *cobra.Command {
+	req := &api.InjectRequest{Fault: &api.Fault{}}
+	var stays bool
+	var kinds []string
+	long := `Break something in a running cluster on purpose. The nodes undo the fault after
+the time of --for, even if this command or their agents die. It also ends when
+the cluster is rolled back or stopped, and it is in no checkpoint. A fault that
+cannot be done is refused. The kinds are:
+`
+	for _, k := range injection.Kinds() {
+		kinds = append(kinds, k.Name)
+		long += fmt.Sprintf("\n  %-11s %-40s --%s", k.Name, k.Summary, strings.Join(k.Needs, " --"))
+	}
+	c := o.Reads(&cobra.Command{
+		Use:   "inject CLUSTER KIND",
+		Short: "Break the network, guests or disks of a cluster on purpose",
+		Long:  long,
+		Example: `  fermata inject sim partition --shape halves --for 30s
+  fermata inject sim drop --guests g1 --port 2380 --probability 10% --for 1m
+  fermata inject sim disk-stall --guests g2 --for 10s --wait`,
+		Args: verb.Names("CLUSTER", "KIND"),
+		ValidArgsFunction: func(c *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+			if len(args) == 1 {
+				return kinds, cobra.ShellCompDirectiveNoFileComp
+			}
+			return o.completeClusters(c, args, typed)
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			req.Cluster = args[0]
+			if err := readFault(c, args[1], req.Fault); err != nil {
+				return app.Usagef("%s", strings.TrimSuffix(err.Error()+"; "+fault.HintOf(err), "; "))
+			}
+			return o.call(c.Context(), "inject a fault into "+req.Cluster, func(conn *remote.Conn) error {
+				return o.inject(c.Context(), conn, req, stays)
+			})
+		},
+	})
+	for _, k := range injection.Keys() {
+		switch {
+		case k.Switch:
+			c.Flags().Bool(k.Name, false, k.Help)
+		case k.Name == "guests" || k.Name == "to":
+			c.Flags().StringArray(k.Name, nil, k.Help)
+		default:
+			c.Flags().String(k.Name, "", k.Help)
+		}
+	}
+	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "only check that the fault can be injected")
+	c.Flags().BoolVar(&stays, "wait", false, "wait until the fault ends; an interrupt clears it")
+	c.AddCommand(newInjectListCommand(o), newInjectClearCommand(o))
+	return c
+}
+
+// readFault fills f from the flags of c, and checks it.
+func readFault(c *cobra.Command, kind string, f *api.Fault) error {
+	if err := injection.Set(f, "kind", kind); err != nil {
+		return err
+	}
+	for _, k := range injection.Keys() {
+		if !c.Flags().Changed(k.Name) {
+			continue
+		}
+		value := c.Flags().Lookup(k.Name).Value.String()
+		if list, err := c.Flags().GetStringArray(k.Name); err == nil {
+			value = strings.Join(list, ",")
+		}
+		if err := injection.Set(f, k.Name, value); err != nil {
+			return err
+		}
+	}
+	return injection.Check(f)
+}
+
+func (o *operator) inject(ctx context.Context, conn *remote.Conn, req *api.InjectRequest, stays bool) error {
+	made, err := conn.Inject(ctx, req)
+	if err == nil && stays && made.GetActive() {
+		o.Env.OnInterrupt("the fault is cleared")
+		o.Env.Notice("fault %s lasts for %s", text.Shown(made.GetId()), injection.Get(req.GetFault(), "for"))
+		made, err = awaitEnd(ctx, conn, made)
+	}
+	if err != nil {
+		return err
+	}
+	doc := view.OfInjection(made)
+	if req.GetDryRun() {
+		doc.ID, doc.State = "", "possible"
+	}
+	return o.Print(doc)
+}
+
+// awaitEnd returns a fault when it has ended. If ctx ends first, it clears the fault.
+func awaitEnd(ctx context.Context, conn *remote.Conn, made *api.Injection) (*api.Injection, error) {
+	id, cluster := made.GetId(), made.GetCluster()
+	err := wait.Until(ctx, max(faultPoll, time.Duration(made.GetFault().GetForMs())*time.Millisecond/1000),
+		func() (bool, error) {
+			all, err := conn.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: cluster})
+			if err != nil {
+				return false, err
+			}
+			i := slices.IndexFunc(all.GetInjections(), func(i *api.Injection) bool { return i.GetId() == id })
+			switch {
+			case i >= 0:
+				made = all.GetInjections()[i]
+				return !made.GetActive(), nil
+			case len(all.GetSilent()) > 0:
+				return false, fault.New(fault.Unavailable, "wait for fault %s: %s", id, all.GetSilent()[0])
+			}
+			return false, fault.New(fault.Aborted, "fault %s has ended early: the cluster was rolled back or stopped", id)
+		})
+	if err != nil && ctx.Err() != nil {
+		_, stuck := conn.ClearInjections(context.WithoutCancel(ctx),
+			&api.ClearInjectionsRequest{Cluster: cluster, Ids: []string{id}})
+		err = errors.Join(err, stuck)
+	}
+	return made, err
+}
+
+func newInjectListCommand(o *operator) *cobra.Command {
+	return o.Reads(&cobra.Command{
+		Use:               "list CLUSTER",
+		Short:             "List the faults since the cluster's last start, with their hits",
+		Example:           "  fermata inject list sim",
+		Args:              verb.Names("CLUSTER"),
+		ValidArgsFunction: o.completeClusters,
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.call(c.Context(), "list the faults of "+args[0], func(conn *remote.Conn) error {
+				all, err := conn.ListInjections(c.Context(), &api.ListInjectionsRequest{Cluster: args[0]})
+				if err != nil {
+					return err
+				}
+				for _, silent := range all.GetSilent() {
+					o.Env.Notice("warning: faults or hits may be missing: %s", text.Shown(silent))
+				}
+				return o.Print(view.OfInjections(all))
+			})
+		},
+	})
+}
+
+func newInjectClearCommand(o *operator) *cobra.Command {
+	return o.Reads(&cobra.Command{
+		Use:     "clear CLUSTER [ID...]",
+		Short:   "Undo some or all faults before their time",
+		Example: "  fermata inject clear sim",
+		Args: func(c *cobra.Command, args []string) error {
+			return verb.Names("CLUSTER")(c, args[:min(1, len(args))])
+		},
+		ValidArgsFunction: o.completeClusters,
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.call(c.Context(), "clear the faults of "+args[0], func(conn *remote.Conn) error {
+				all, err := conn.ClearInjections(c.Context(), &api.ClearInjectionsRequest{Cluster: args[0], Ids: args[1:]})
+				if err != nil {
+					return err
+				}
+				return o.Print(view.OfInjections(all))
+			})
+		},
+	})
+}
