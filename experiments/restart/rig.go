@@ -40,6 +40,9 @@ func withRig(ctx context.Context, o options, use func(rig) error, args ...string
 
 // filled returns guests whose memory is almost full.
 func filled(count, mib int) guests.Cluster {
+	if mib > 2048 { // with memory above 4 GiB in its address space, Linux also reserves bounce buffers
+		mib -= 160
+	}
 	return guests.Cluster{Count: count, Work: guests.RunDirty, Tick: time.Minute, Writer: guests.Writer{
 		MiB: 16, Rate: 20, BallastMiB: (mib - leastMiB + 16) * 95 / 100, Every: 10 * time.Millisecond,
 	}}
