@@ -92,7 +92,7 @@ func (r *restart) place(s *spec.Spec, job *api.Job) (assign.Layout, error) {
 		here := assign.Wishes{On: map[string]string{}, Job: job}
 		for _, v := range r.up.Seen {
 			for _, g := range (inventory.Nodes{v}).Guests(r.cluster) {
-				if g.GetState() == api.GuestState_GUEST_STATE_RUNNING && v.Place().LoadsLazily {
+				if (g.GetState() == api.GuestState_GUEST_STATE_RUNNING || g.GetHeld()) && v.Place().LoadsLazily {
 					here.On[g.GetName()] = v.Info.GetName()
 				}
 			}

@@ -5280,6 +5280,7 @@ type GuestStatus struct {
 	Ending           GuestEnding            `protobuf:"varint,14,opt,name=ending,proto3,enum=fermata.v1.GuestEnding" json:"ending,omitempty"`
 	PinnedCpus       []uint32               `protobuf:"varint,15,rep,packed,name=pinned_cpus,json=pinnedCpus,proto3" json:"pinned_cpus,omitempty"` // processor of the node for each vCPU; empty: the guest is not pinned
 	Memory           *MemoryArrival         `protobuf:"bytes,30,opt,name=memory,proto3" json:"memory,omitempty"`                                   // set if its memory was restored lazily
+	Held             bool                   `protobuf:"varint,31,opt,name=held,proto3" json:"held,omitempty"`                                      // an injected fault keeps it stopped
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5424,6 +5425,13 @@ func (x *GuestStatus) GetMemory() *MemoryArrival {
 		return x.Memory
 	}
 	return nil
+}
+
+func (x *GuestStatus) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
 }
 
 type NICStatus struct {
@@ -11146,7 +11154,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
-	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\x92\x04\n" +
+	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xa6\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -11165,7 +11173,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06ending\x18\x0e \x01(\x0e2\x17.fermata.v1.GuestEndingR\x06ending\x12\x1f\n" +
 	"\vpinned_cpus\x18\x0f \x03(\rR\n" +
 	"pinnedCpus\x121\n" +
-	"\x06memory\x18\x1e \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\"\xfa\x03\n" +
+	"\x06memory\x18\x1e \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\x12\x12\n" +
+	"\x04held\x18\x1f \x01(\bR\x04held\"\xfa\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
