@@ -2,21 +2,18 @@ package cluster
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"time"
 
-	"github.com/gopacket/gopacket"
-	"github.com/gopacket/gopacket/layers"
-	"github.com/gopacket/gopacket/pcapgo"
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/pcapng"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/api"
@@ -120,7 +117,7 @@ func (o *operator) writeTrace(ctx context.Context, stream grpc.ServerStreamingCl
 		defer func() { err = errors.Join(err, f.Close()) }()
 		out = f
 	}
-	t, err := newTracer(out)
+	t, err := pcapng.New(out)
 	if err != nil {
 		return err
 	}
@@ -130,86 +127,12 @@ func (o *operator) writeTrace(ctx context.Context, stream grpc.ServerStreamingCl
 			break
 		}
 		if err == nil {
-			err = t.write(chunk)
+			err = t.Write(chunk)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	lost := uint64(0)
-	for _, n := range t.lost {
-		lost += n
-	}
-	o.Env.Notice("recorded %d frames and %d cuts of guests; missed %d frames", t.frames, t.points, lost)
+	o.Env.Notice("recorded %d frames and %d cuts of guests; missed %d frames", t.Frames, t.Points, t.Lost())
 	return nil
-}
-
-// tracer writes a recording as pcapng (draft-ietf-opsawg-pcapng).
-type tracer struct {
-	w              *pcapgo.NgWriter
-	cards          map[string]int    // interface by GUEST/CARD
-	lost           map[string]uint64 // frames that were not recorded, by node
-	frames, points uint64            // frames and cuts that were written
-}
-
-// newTracer writes the head of a file. write adds each interface before its first frame.
-func newTracer(out io.Writer) (*tracer, error) {
-	w, err := pcapgo.NewNgWriterInterface(out, cardInterface("fermata"), pcapgo.NgWriterOptions{
-		SectionInfo: pcapgo.NgSectionInfo{Application: app.Name},
-	})
-	if err != nil {
-		return nil, fmt.Errorf("write trace: %w", err)
-	}
-	return &tracer{w: w, cards: map[string]int{}, lost: map[string]uint64{}}, w.Flush()
-}
-
-func cardInterface(name string) pcapgo.NgInterface {
-	return pcapgo.NgInterface{Name: name, LinkType: layers.LinkTypeEthernet, TimestampResolution: 9}
-}
-
-// write writes a chunk and flushes it, so that a program at the other end of a pipe sees it at
-// once.
-func (t *tracer) write(chunk *api.TraceChunk) error {
-	t.lost[chunk.GetNode()] = chunk.GetLost()
-	for _, f := range chunk.GetFrames() {
-		card := f.GetGuest() + "/" + f.GetNic()
-		id, known := t.cards[card]
-		if !known {
-			var err error
-			if id, err = t.w.AddInterface(cardInterface(card)); err != nil {
-				return fmt.Errorf("write trace: %w", err)
-			}
-			t.cards[card] = id
-		}
-		data, comment := f.GetData(), fmt.Sprintf("epoch %d", f.GetEpoch())
-		if f.GetPoint() {
-			comment = fmt.Sprintf("cut %d: point of guest %s", f.GetEpoch(), f.GetGuest())
-			data = pointFrame(f.GetMac(), comment)
-			t.points++
-		} else {
-			t.frames++
-		}
-		info := gopacket.CaptureInfo{
-			Timestamp: time.Unix(0, f.GetUnixNs()), CaptureLength: len(data), Length: len(data), InterfaceIndex: id,
-		}
-		if err := t.w.WritePacketWithOptions(info, data, pcapgo.NgPacketOptions{Comments: []string{comment}}); err != nil {
-			return fmt.Errorf("write trace: %w", err)
-		}
-	}
-	if err := t.w.Flush(); err != nil {
-		return fmt.Errorf("write trace: %w", err)
-	}
-	return nil
-}
-
-// etherTypePoint is IEEE 802 Local Experimental Ethertype 2, which no protocol uses.
-const etherTypePoint = 0x88b6
-
-// pointFrame returns the frame that marks the cut of a guest in a recording. No guest ever sent
-// it: it has the source address mac, no destination, and text as its payload.
-func pointFrame(mac []byte, text string) []byte {
-	b := make([]byte, 14, 14+len(text))
-	copy(b[6:12], mac)
-	binary.BigEndian.PutUint16(b[12:], etherTypePoint)
-	return append(b, text...)
 }
