@@ -11,7 +11,8 @@
 //	monitor    the monitor connection, the run state, and the reason why QEMU has ended
 //	devstate   saving and loading device state
 //	ramblock   the location of guest memory
-//	disk       whether disks still answer
+//	disk       whether disks still answer; their snapshots and faults
+//	writelog   what a disk holds after a power cut
 //	served     image files that QEMU reaches through a server at first
 //	firmware   which firmware a disk needs, and where the host keeps it
 //	hardware   the devices of a machine, and those that prevent a checkpoint

@@ -185,25 +185,6 @@ func (d *Disks) below(ctx context.Context, filterNode string) (string, error) {
 
 // child returns the node that another one uses in a role, or "" if QEMU does not say.
 func (d *Disks) child(ctx context.Context, parent, role string) (string, error) {
-	var graph struct {
-		Nodes []struct {
-			ID   uint64
-			Name string
-		}
-		Edges []struct {
-			Parent, Child uint64
-			Name          string
-		}
-	}
-	err := d.Monitor.Execute(ctx, "x-debug-query-block-graph", nil, &graph)
-	names := map[uint64]string{}
-	for _, n := range graph.Nodes {
-		names[n.ID] = n.Name
-	}
-	for _, e := range graph.Edges {
-		if names[e.Parent] == parent && e.Name == role {
-			return names[e.Child], nil
-		}
-	}
-	return "", unlessRefused(err)
+	g, err := d.graph(ctx)
+	return g.children(parent)[role], err
 }

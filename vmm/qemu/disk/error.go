@@ -16,17 +16,26 @@ type blockInfo struct {
 	QDev     string `json:"qdev"`      // the device's path or id
 	IOStatus string `json:"io-status"` // ok, failed or nospace; empty if errors do not stop the guest
 
-	Inserted struct {
-		Node     string   `json:"node-name"`
-		Driver   string   `json:"drv"`
-		ReadOnly bool     `json:"ro"`
-		Bases    int      `json:"backing_file_depth"`
-		Bitmaps  []bitmap `json:"dirty-bitmaps"`
-		Image    struct {
-			Size      int64      `json:"virtual-size"`
-			Snapshots []struct{} `json:"snapshots"` // internal ones
-		} `json:"image"`
-	} `json:"inserted"`
+	Inserted insertedInfo `json:"inserted"`
+
+	floor string // set by lookThrough if Inserted describes the node below a rack
+}
+
+// insertedInfo describes a node (BlockDeviceInfo in qapi/block-core.json).
+type insertedInfo struct {
+	Node     string   `json:"node-name"`
+	Driver   string   `json:"drv"`
+	ReadOnly bool     `json:"ro"`
+	Bases    int      `json:"backing_file_depth"`
+	Bitmaps  []bitmap `json:"dirty-bitmaps"`
+	Group    string   `json:"group"` // of the device's limits
+	Cache    struct {
+		Writeback bool `json:"writeback"`
+	} `json:"cache"`
+	Image struct {
+		Size      int64      `json:"virtual-size"`
+		Snapshots []struct{} `json:"snapshots"` // internal ones
+	} `json:"image"`
 }
 
 // Errors returns the disks whose errors have stopped the guest; see vmm.DiskWatcher.

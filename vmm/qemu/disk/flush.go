@@ -1,7 +1,8 @@
 // Package disk checks whether the disks of a machine still answer, while its guest runs. When
 // QEMU stops a guest, its main loop blocks until all disks have answered.
 //
-// It also keeps the content of disks as it was at one instant, while the guest writes to them.
+// It also keeps the content of disks as it was at one instant, while the guest writes to them, and
+// breaks disks on purpose (Fault).
 package disk
 
 import (
@@ -68,6 +69,8 @@ type Disks struct {
 	snapshots int                 // guarded by changing; number of snapshots so far
 	filters   *bool               // guarded by changing; the result of hasFilter, nil before its first call
 	records   map[string]*record  // guarded by changing; by the name of the disk
+
+	faults *faults
 }
 
 // client is a connection to the export of one disk.
@@ -78,7 +81,10 @@ type client struct {
 
 // New returns the disks of a machine. It does not contact QEMU.
 func New(c Config) *Disks {
-	return &Disks{Config: c, asking: semaphore.NewWeighted(1), changing: semaphore.NewWeighted(1), records: map[string]*record{}}
+	return &Disks{
+		Config: c, asking: semaphore.NewWeighted(1), changing: semaphore.NewWeighted(1), records: map[string]*record{},
+		faults: newFaults(),
+	}
 }
 
 // none reports whether the machine certainly has no disks.

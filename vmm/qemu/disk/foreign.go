@@ -18,6 +18,9 @@ import (
 func (d *Disks) undisturbed(ctx context.Context) (blocks []blockInfo, err error) {
 	var jobs []blockJob
 	err = d.Monitor.Batch(ctx, &qmp.Call{Name: "query-block-jobs", Result: &jobs}, &qmp.Call{Name: "query-block", Result: &blocks})
+	if err == nil {
+		err = d.lookThrough(ctx, blocks)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,8 @@ type queue struct {
 	path string // path of the device
 	n    int    // index of the queue in the device
 	used uint16 // requests completed until then, modulo 2^16
+
+	requests uint32 // in flight then
 }
 
 func (q queue) device() string {
@@ -57,7 +59,8 @@ func (d *Disks) awaitAnswers(ctx context.Context) error {
 // awaitQueues waits until every queue of a virtio disk has completed a request, or has none in flight.
 //
 // It does not notice a single request that hangs while the disk completes others. It does
-// not check disks of other types, and no disks at all in QEMU versions before 7.2.
+// not check disks of other types, and no disks at all in QEMU versions before 7.2. Requests that a
+// fault holds back do not hang, because a drain lets them pass.
 func (d *Disks) awaitQueues(ctx context.Context) error {
 	busy, err := d.busyQueues(ctx)
 	if err != nil || len(busy) == 0 {
@@ -75,7 +78,7 @@ func (d *Disks) awaitQueues(ctx context.Context) error {
 			if err != nil {
 				return false, err
 			}
-			if now == 0 || used != q.used {
+			if now == 0 || used != q.used || d.faults.is(d.faults.limited, q.device()) {
 				busy = slices.DeleteFunc(busy, func(o queue) bool { return o.path == q.path && o.n == q.n })
 			}
 		}
@@ -115,7 +118,7 @@ func (d *Disks) busyQueues(ctx context.Context) (busy []queue, err error) {
 				return nil, err
 			}
 			if requests > 0 {
-				busy = append(busy, queue{device.Path, n, used})
+				busy = append(busy, queue{device.Path, n, used, requests})
 			}
 		}
 	}

@@ -124,6 +124,9 @@ func (d *Disks) Rewrite(ctx context.Context, disk string) (*Rewriter, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d.faults.is(d.faults.racked, disk) {
+		return nil, fmt.Errorf("%w: a fault of disk %s has not ended", vmm.ErrDiskBusy, disk)
+	}
 	// A device lets nobody else write to its node.
 	s := w.snapshot
 	export := readOnlyExport(s.id+view, s.node)

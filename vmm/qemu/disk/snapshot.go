@@ -58,6 +58,7 @@ type record struct {
 type Snapshot struct {
 	disks  *Disks
 	id     string // begins the names of everything in QEMU that belongs to the snapshot
+	disk   string // its name
 	device string // path of the guest's device
 	node   string // the disk
 	based  bool   // whether the disk has a base image; the owner of an adopted disk may change all its images
@@ -203,6 +204,7 @@ func (s *Snapshot) find(ctx context.Context, disk string) (none blockInfo, err e
 			return none, fmt.Errorf("%w: the guest cannot write to the disk", vmm.ErrUnsupported)
 		}
 		s.device, s.node, s.based = b.devicePath(), b.Inserted.Node, b.Inserted.Bases > 0 && !s.disks.Others
+		s.disk = disk
 		s.driver, s.size, s.since = b.Inserted.Driver, b.Inserted.Image.Size, s.since.verify(b)
 		s.unrecorded = s.disks.Others && len(b.Inserted.Image.Snapshots) > 0
 		s.record.kept = s.since // a loss is final, even if this snapshot is not kept
@@ -241,7 +243,7 @@ func (s *Snapshot) Fix(ctx context.Context) (err error) {
 	if s.backup != nil {
 		err = s.startBackup(ctx)
 	} else {
-		err = s.disks.Monitor.OnCue(ctx, switchDrive(s.device, s.id+filter), nil)
+		err = s.insertFilter(ctx)
 	}
 	s.fixed = err == nil
 	return err

@@ -13,7 +13,7 @@ func (d *Disks) Switches(ctx context.Context) (calls []*qmp.Call, err error) {
 	}
 	defer d.changing.Release(1)
 	for _, r := range d.records {
-		if s := r.newest; s != nil && s.backup == nil && !s.tried {
+		if s := r.newest; s != nil && s.backup == nil && !s.tried && !d.faults.is(d.faults.racked, s.disk) {
 			calls = append(calls, switchDrive(s.device, s.id+filter))
 		}
 	}

@@ -66,6 +66,9 @@ func (d *Disks) Tidy(ctx context.Context) error {
 	if d.none() {
 		return nil
 	}
+	if err := d.sweepFaults(ctx); err != nil { // first, because a rack may use the filter of a snapshot
+		return err
+	}
 	if err := d.change(ctx); err != nil {
 		return err
 	}
@@ -101,6 +104,9 @@ func (d *Disks) remove(ctx context.Context, unwanted func(id, part string) bool)
 	}
 	var blocks []blockInfo
 	if err := d.Monitor.Execute(ctx, "query-block", nil, &blocks); err != nil {
+		return err
+	}
+	if err := d.lookThrough(ctx, blocks); err != nil {
 		return err
 	}
 	filtered := slices.DeleteFunc(blocks, func(b blockInfo) bool { return !is(b.Inserted.Node) })
@@ -175,13 +181,13 @@ func deleteNode(name string) *qmp.Call {
 // unfilter returns the command that makes a device use its disk again instead of our filter.
 func (d *Disks) unfilter(ctx context.Context, b blockInfo, nodes []node) (*qmp.Call, error) {
 	if disk, err := d.below(ctx, b.Inserted.Node); err != nil || disk != "" {
-		return switchDrive(b.devicePath(), disk), err
+		return b.switchTo(disk), err
 	}
 	id, _, _ := parse(b.Inserted.Node)
 	for _, n := range nodes {
 		for _, bitmap := range n.Bitmaps {
 			if bitmap.Name == id+written {
-				return switchDrive(b.devicePath(), n.Name), nil
+				return b.switchTo(n.Name), nil
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/vmm/qemu/monitor"
@@ -52,6 +53,11 @@ const (
 )
 
 func (l Layer) name(part string) string { return fmt.Sprintf("served%d-%s", l.FD, part) }
+
+// IsClient reports whether a node is the NBD client of a layer, which exists until the switch.
+func IsClient(node string) bool {
+	return strings.HasPrefix(node, "served") && strings.HasSuffix(node, "-"+clientNode)
+}
 
 // node returns the BlockdevOptions of a node, with one option of its driver.
 func (l Layer) node(part, driver, option string, value any) map[string]any {
