@@ -67,6 +67,9 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 		return nil, err
 	}
 	state, err := newState(cfg, d, proc.PID())
+	if errors.Is(err, vmm.ErrGone) { // QEMU has exited at once, and its log says why
+		return nil, monitor.New(proc, cfg.qmpPath(), cfg.logPath()).Explain(ctx, err)
+	}
 	if err != nil {
 		return nil, err
 	}
