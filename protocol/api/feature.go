@@ -22,7 +22,7 @@ func Features() []string {
 		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
-		FeatureLazyMemory,
+		FeatureLazyMemory, FeatureFaults,
 	}
 }
 

@@ -72,7 +72,7 @@ cannot be done is refused. The kinds are:
 		}
 	}
 	c.Flags().BoolVar(&req.DryRun, "dry-run", false, "only check that the fault can be injected")
-	c.Flags().BoolVar(&stays, "wait", false, "wait until the fault ends; an interrupt clears it")
+	c.Flags().BoolVar(&stays, "wait", false, "wait for the end; an interrupt clears the fault")
 	c.AddCommand(newInjectListCommand(o), newInjectClearCommand(o))
 	return c
 }
