@@ -28,7 +28,7 @@ FUZZTIME ?= 10s
 CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./cmd/internal/app \
 	./cmd/internal/daemon ./cmd/internal/doctor ./cmd/internal/lab ./cmd/internal/progress \
 	./cmd/internal/remote ./cmd/internal/attempt ./vmm/nbd ./vmm/process ./vmm/qmp ./vmm/uffd ./vmm/vmmtest \
-	./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity \
+	./protocol/wait ./protocol/fault/faultgrpc ./protocol/identity ./protocol/client \
 	./imageio/basefile ./imageio/overlap \
 	./imageio/packstore ./imageio/prune ./imageio/transfer ./imageio/tree ./imageio/vfs/...
 

@@ -14,6 +14,7 @@
 //	api         the gRPC services Operator, Registry and Node; api/apitest is the contract of Node
 //	fault       error classes, with their exit statuses and gRPC codes
 //	identity    the certificate authority, roles, and who may call what
+//	client      the Go client for operators, tests and other modules
 //	attach      a connection to a guest, carried by a call
 //	login       the ssh keys of a cluster
 //	address     addresses of services

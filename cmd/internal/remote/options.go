@@ -7,14 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"fermata/cmd/internal/setting"
-	"fermata/protocol/address"
+	"fermata/protocol/client"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/typed"
@@ -37,20 +36,6 @@ const ConfigDir = "/etc/fermata"
 
 // maxCoordinators is far more than a site has.
 const maxCoordinators = 1024
-
-// Names in a lab directory.
-const (
-	LabSocket = "coordinator.sock"
-	LabCerts  = "certs"
-
-	labOtherSockets = "coordinator[2-9].sock" // of a lab with several coordinators
-)
-
-// Names in a directory of certificates.
-const (
-	certFile = "operator.crt"
-	keyFile  = "operator.key"
-)
 
 // Options holds the flags that name the coordinator and the operator's certificate.
 type Options struct {
@@ -117,10 +102,8 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 		return Target{}, fault.New(fault.Invalid, "no coordinator: name it with --coordinator or --lab, %s or %s, or in %s",
 			EnvCoordinator, EnvLab, filepath.Join(dir, "operator.yaml"))
 	}
-	for _, a := range t.Addresses {
-		if err := checkAddress(a, t.Plaintext); err != nil {
-			return Target{}, fault.Wrap(fault.Invalid, err, "")
-		}
+	if err := t.config().Check(); err != nil {
+		return Target{}, err
 	}
 	if t.Plaintext {
 		if o.Cert != "" || o.Key != "" || o.CA != "" {
@@ -128,12 +111,16 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 		}
 		return t, nil
 	}
-	certs := first(labCerts(o.Lab), getenv(EnvCerts), labCerts(getenv(EnvLab)), machine.Certs, dir)
-	t.Files = identity.Files{
-		Cert: first(o.Cert, filepath.Join(certs, certFile)),
-		Key:  first(o.Key, filepath.Join(certs, keyFile)),
-		CA:   first(o.CA, filepath.Join(certs, identity.CACertFile)),
+	var files identity.Files
+	switch {
+	case o.Lab != "":
+		files = client.Lab(o.Lab).Files
+	case getenv(EnvCerts) == "" && getenv(EnvLab) != "":
+		files = client.Lab(getenv(EnvLab)).Files
+	default:
+		files = client.Site(first(getenv(EnvCerts), machine.Certs, dir)).Files
 	}
+	t.Files = identity.Files{Cert: first(o.Cert, files.Cert), Key: first(o.Key, files.Key), CA: first(o.CA, files.CA)}
 	return t, nil
 }
 
@@ -145,39 +132,11 @@ func readMachineConfig(path string, getenv func(string) string) (c machineConfig
 	return c, fmt.Errorf("read configuration: %w", err)
 }
 
-// checkAddress returns an error if addr cannot be the address of a coordinator, or if
-// plaintext is not allowed there.
-func checkAddress(addr string, plaintext bool) error {
-	_, isUnix := address.Unix(addr)
-	switch err := address.Check(addr); {
-	case isUnix && err != nil:
-		return fmt.Errorf("coordinator: %w", err)
-	case err != nil, strings.HasPrefix(addr, ":"):
-		return fmt.Errorf("coordinator %q: want host:port or unix:PATH", addr)
-	}
-	if plaintext {
-		return identity.PlaintextAllowed(addr)
-	}
-	return nil
-}
-
 func labAddress(dir string) []string {
 	if dir == "" {
 		return nil
 	}
-	addresses := []string{"unix:" + filepath.Join(dir, LabSocket)}
-	others, _ := fs.Glob(os.DirFS(dir), labOtherSockets) // the pattern is well-formed
-	for _, name := range others {
-		addresses = append(addresses, "unix:"+filepath.Join(dir, name))
-	}
-	return addresses
-}
-
-func labCerts(dir string) string {
-	if dir == "" {
-		return ""
-	}
-	return filepath.Join(dir, LabCerts)
+	return client.Lab(dir).Addresses
 }
 
 func first(words ...string) string {

@@ -1,4 +1,4 @@
-package remote
+package client
 
 import (
 	"errors"
@@ -10,7 +10,8 @@ import (
 	"fermata/protocol/fault"
 )
 
-// Result reads the events of a call until one has the result, and returns that. It passes the others to progress.
+// Result reads the events of a call until one has the result, and returns that. It passes the others to progress,
+// which may be nil. The caller then cancels the context of the call, which frees the stream.
 //
 // On error (unknown) the call has ended without a result. Other errors are those of the call.
 func Result(events grpc.ServerStreamingClient[api.Event], progress func(*api.Event)) (*api.Event, error) {
@@ -23,7 +24,8 @@ func Result(events grpc.ServerStreamingClient[api.Event], progress func(*api.Eve
 			return nil, err
 		case event.GetResult() != nil:
 			return event, nil
+		case progress != nil:
+			progress(event)
 		}
-		progress(event)
 	}
 }

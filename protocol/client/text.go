@@ -1,4 +1,4 @@
-package remote
+package client
 
 import (
 	"context"
@@ -13,7 +13,9 @@ import (
 
 // checkedText is an interceptor that refuses requests with text that is not UTF-8. Protocol
 // buffers cannot encode such text, and their own error would not show it.
-func checkedText(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func checkedText(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
+) error {
 	if err := checkText(req); err != nil {
 		return err
 	}
@@ -21,7 +23,9 @@ func checkedText(ctx context.Context, method string, req, reply any, conn *grpc.
 }
 
 // checkedStream does the same as checkedText for calls that return a stream.
-func checkedStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func checkedStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	stream, err := open(ctx, desc, conn, method, opts...)
 	if err != nil {
 		return nil, err
@@ -66,7 +70,8 @@ func checkMessage(m protoreflect.Message) (err error) {
 				return check(k.Value(), field.MapKey()) && check(v, field.MapValue())
 			})
 		case field.IsList():
-			for i := 0; i < value.List().Len() && check(value.List().Get(i), field); i++ {
+			for i := 0; i < value.List().Len() && err == nil; i++ {
+				check(value.List().Get(i), field)
 			}
 		default:
 			check(value, field)

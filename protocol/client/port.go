@@ -1,0 +1,151 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"fermata/protocol/api"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+)
+
+// linger limits how long a closed connection tries to deliver what was written to it.
+const linger = 10 * time.Second
+
+// DialGuest connects to a TCP port of a guest, through the coordinator and the gateway of the guest's network. As with
+// a net.Dialer, ctx limits only the dialling. The connection has deadlines and the method CloseWrite.
+//
+// It outlasts checkpoints, and fails with class aborted when the cluster is rolled back, restarted or stopped.
+func (c *Client) DialGuest(ctx context.Context, cluster, guest string, port uint16) (net.Conn, error) {
+	if port == 0 {
+		return nil, fault.New(fault.Invalid, "port 0: must be between 1 and 65535")
+	}
+	conn, err := c.attach(ctx, &api.AttachTarget{Cluster: cluster, Guest: guest, Port: uint32(port)})
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+func (c *Client) attach(ctx context.Context, target *api.AttachTarget) (*guestConn, error) {
+	life, end := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, end)
+	call, err := attach.Dial(life, c.op, target)
+	if !detach() {
+		err = ctx.Err()
+	}
+	peer := guestAddress(fmt.Sprintf("%s/%s:%d", target.GetCluster(), target.GetGuest(), target.GetPort()))
+	if err != nil {
+		end()
+		return nil, fmt.Errorf("connect to %s: %w", peer, err)
+	}
+	conn := &guestConn{call: call, peer: peer, end: end}
+	var received, sent net.Conn
+	conn.in, received = net.Pipe()
+	conn.out, sent = net.Pipe()
+	go conn.carry(received, sent)
+	return conn, nil
+}
+
+// guestConn is a net.Conn on top of a call. A call has no deadlines, so a pipe for each direction provides them.
+type guestConn struct {
+	call    *attach.Conn
+	peer    guestAddress
+	in, out net.Conn // the caller's ends of the pipes
+	end     context.CancelFunc
+	closed  atomic.Bool
+}
+
+// carry copies between the call and the other ends of the pipes. It returns at most linger after Close.
+func (g *guestConn) carry(received, sent net.Conn) {
+	defer g.end()
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() {
+		// Only a failed call makes these fail, and Read reports that.
+		_, _ = io.Copy(g.call, sent)
+		_ = g.call.CloseWrite()
+		_ = sent.Close()
+	})
+	_, err := io.Copy(received, g.call)
+	_ = received.Close()
+	if errors.Is(err, io.ErrClosedPipe) { // the caller reads no more, but the guest may still read
+		_, err = io.Copy(io.Discard, g.call)
+	}
+	if err == nil {
+		_ = g.call.Wait() // a later Write reports that the connection has ended
+	}
+	_ = sent.Close()
+}
+
+func (g *guestConn) Read(p []byte) (int, error) {
+	n, err := g.in.Read(p)
+	switch {
+	case err != nil && g.closed.Load():
+		err = net.ErrClosed
+	case errors.Is(err, io.EOF):
+		err = cmp.Or(g.call.Err(), io.EOF)
+	}
+	return n, err
+}
+
+func (g *guestConn) Write(p []byte) (int, error) {
+	n, err := g.out.Write(p)
+	switch {
+	case err != nil && g.closed.Load():
+		err = net.ErrClosed
+	case errors.Is(err, io.ErrClosedPipe):
+		err = cmp.Or(g.call.Err(), error(syscall.EPIPE))
+	}
+	return n, err
+}
+
+// CloseWrite ends the guest's input.
+func (g *guestConn) CloseWrite() error { return g.out.Close() }
+
+// Close does not wait for the guest. As with TCP, data that was written is still delivered.
+func (g *guestConn) Close() error {
+	if g.closed.Swap(true) {
+		return net.ErrClosed
+	}
+	time.AfterFunc(linger, g.end)
+	return errors.Join(g.in.Close(), g.out.Close())
+}
+
+func (g *guestConn) SetDeadline(t time.Time) error {
+	return cmp.Or(g.SetReadDeadline(t), g.SetWriteDeadline(t))
+}
+
+func (g *guestConn) SetReadDeadline(t time.Time) error {
+	_ = g.in.SetReadDeadline(t) // fails only if the pipe is closed, and then Read does not block
+	return g.checkOpen()
+}
+
+func (g *guestConn) SetWriteDeadline(t time.Time) error {
+	_ = g.out.SetWriteDeadline(t) // as above
+	return g.checkOpen()
+}
+
+func (g *guestConn) checkOpen() error {
+	if g.closed.Load() {
+		return net.ErrClosed
+	}
+	return nil
+}
+
+func (g *guestConn) LocalAddr() net.Addr  { return guestAddress("client") }
+func (g *guestConn) RemoteAddr() net.Addr { return g.peer }
+
+// guestAddress is a net.Addr such as demo/g1:80.
+type guestAddress string
+
+func (guestAddress) Network() string  { return "fermata" }
+func (a guestAddress) String() string { return string(a) }
