@@ -1,0 +1,184 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/injection"
+	"fermata/protocol/text"
+)
+
+// maxFaults limits the faults of a plan, and the menu from which they are drawn.
+const maxFaults = 64
+
+// Fault is a fault as a file has it, with its kind first. Its methods never change it.
+type Fault []outcome.Setting
+
+// Get returns the value of a key, or "".
+func (f Fault) Get(key string) string {
+	if i := f.index(key); i >= 0 {
+		return f[i].Value
+	}
+	return ""
+}
+
+func (f Fault) index(key string) int {
+	return slices.IndexFunc(f, func(s outcome.Setting) bool { return s.Key == key })
+}
+
+// with returns a copy in which key has the value. An empty value removes the key.
+func (f Fault) with(key, value string) Fault {
+	f = slices.Clone(f)
+	switch i := f.index(key); {
+	case i >= 0 && value == "":
+		return slices.Delete(f, i, i+1)
+	case i >= 0:
+		f[i].Value = value
+	case value != "":
+		return append(f, outcome.Setting{Key: key, Value: value})
+	}
+	return f
+}
+
+// String returns a line such as "kill guests=leader for=1s". It leaves out the seed.
+func (f Fault) String() string {
+	words := []string{f.Get("kind")}
+	for _, s := range f.with("kind", "").with("seed", "") {
+		if strings.ContainsAny(s.Value, " \t\n") {
+			s.Value = strconv.Quote(s.Value)
+		}
+		words = append(words, s.Key+"="+s.Value)
+	}
+	return strings.Join(words, " ")
+}
+
+// Strike is a Fault in the form that a trial needs.
+type Strike struct {
+	Fault      *api.Fault // without guests
+	Guests, To *Target    // nil: not given
+	At         time.Duration
+	When       *regexp.Regexp // nil: At counts from the beginning of the trial
+	On         Target         // whose consoles When looks at
+}
+
+// Strike checks a fault that has no ranges, and converts it.
+func (f Fault) Strike() (Strike, error) {
+	s := Strike{Fault: &api.Fault{}}
+	for _, setting := range f {
+		if err := s.set(setting.Key, setting.Value); err != nil {
+			return s, err
+		}
+	}
+	if s.When == nil && f.Get("on") != "" {
+		return s, errors.New(`"on" needs "when"`)
+	}
+	// Check asks whether there are guests, but not who they are.
+	if s.Guests != nil {
+		s.Fault.Guests = []string{"a"}
+	}
+	if s.To != nil {
+		s.Fault.To = []string{"b"}
+	}
+	err := injection.Check(s.Fault)
+	s.Fault.Guests, s.Fault.To = nil, nil
+	return s, err
+}
+
+func (s *Strike) set(key, value string) (err error) {
+	switch key {
+	case "at":
+		s.At, err = parseDuration(value)
+	case "when":
+		s.When, err = parsePattern(value)
+	case "on":
+		s.On, err = ParseTarget(value)
+	case "guests":
+		s.Guests = new(Target)
+		*s.Guests, err = ParseTarget(value)
+	case "to":
+		s.To = new(Target)
+		*s.To, err = ParseTarget(value)
+	default:
+		return injection.Set(s.Fault, key, value)
+	}
+	return fault.Wrap(fault.Invalid, err, "%s", key)
+}
+
+// Lasts returns the value of "for".
+func (s Strike) Lasts() time.Duration { return time.Duration(s.Fault.GetForMs()) * time.Millisecond }
+
+// Listed is a fault at its place in the file. It may have ranges.
+type Listed struct {
+	Fault
+	Line int
+}
+
+func (p *parser) faults(of entry) (all []Listed) {
+	for _, item := range p.items(of, "a fault", maxFaults) {
+		all = append(all, p.fault(item))
+	}
+	return all
+}
+
+func (p *parser) fault(of entry) Listed {
+	known := []string{"kind", "at", "when", "on"}
+	for _, k := range injection.Keys() {
+		known = append(known, k.Name)
+	}
+	before, entries := len(p.problems), p.entries(of)
+	waits := slices.ContainsFunc(entries, func(e entry) bool { return e.key == "when" })
+	f := Listed{Line: of.line, Fault: Fault{{Key: "kind"}}}
+	for _, e := range entries {
+		key := strings.ReplaceAll(e.key, "_", "-")
+		switch {
+		case !slices.Contains(known, key):
+			key = text.Clip(e.key, 64)
+			unknown := fmt.Errorf("a fault has no key %q", key)
+			p.problem(e.line, "%v", fault.WithHint(unknown, text.DidYouMean(key, known)))
+		case key == "guests" || key == "to" || key == "on":
+			f.Fault = f.with(key, p.target(e, p.names(e), true, waits && key != "on").String())
+		default:
+			f.Fault = f.with(key, p.setting(e, key))
+		}
+	}
+	switch {
+	case len(p.problems) > before:
+	case f.Get("kind") == "":
+		p.problem(of.line, `a fault needs "kind"`)
+	default:
+		for _, extreme := range f.extremes() {
+			if _, err := extreme.Strike(); err != nil {
+				p.problem(of.line, "%v", err)
+			}
+		}
+	}
+	return f
+}
+
+// setting returns the value of a fault's key, or "" if it is wrong.
+func (p *parser) setting(e entry, key string) string {
+	value, s := p.text(e), Strike{Fault: &api.Fault{}}
+	if value == "" {
+		return ""
+	}
+	_, ranged, err := parseRange(key, value)
+	if !ranged {
+		err = s.set(key, value)
+	}
+	switch {
+	case err != nil:
+		p.problem(e.line, "%v", err)
+		return ""
+	case key == "kind":
+		return s.Fault.GetKind()
+	}
+	return value
+}

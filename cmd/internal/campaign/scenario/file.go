@@ -1,0 +1,272 @@
+// Package scenario reads the file of a campaign, reports its mistakes with their lines, and draws its plans. It talks
+// to no coordinator.
+package scenario
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/typed"
+)
+
+const (
+	maxBytes    = 1 << 20 // of a file
+	maxVariable = 1024    // bytes in the value of a variable
+)
+
+// Source is the text of a campaign's file, with all that changes its meaning.
+type Source struct {
+	Path string            `json:"path"` // as messages show it
+	Dir  string            `json:"dir"`  // absolute; relative paths and commands on the host start here
+	Text string            `json:"text"`
+	Vars map[string]string `json:"vars,omitempty"` // replace the values in the file
+}
+
+// Read reads a file. It repairs what editors do to text.
+func Read(path string, vars map[string]string) (Source, error) {
+	data, err := readFile(path)
+	if err != nil {
+		return Source{}, err
+	}
+	dir, err := typed.Abs(filepath.Dir(typed.Settled(path)))
+	src := Source{Path: path, Dir: dir, Text: string(typed.YAML(data)), Vars: vars}
+	return src, err
+}
+
+func readFile(path string) ([]byte, error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fault.Wrap(fault.NotFound, err, "")
+	}
+	if err != nil {
+		return nil, fault.Wrap(fault.Invalid, err, "")
+	}
+	data, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	if err = errors.Join(err, f.Close()); err == nil && len(data) > maxBytes {
+		err = fmt.Errorf("%s has more than %d bytes", path, maxBytes)
+	}
+	return data, fault.Wrap(fault.Invalid, err, "")
+}
+
+// File is a campaign. Callers may change Seed, Repeat and, if the file draws plans, Draw.Plans.
+type File struct {
+	Source
+	Name       string
+	Checkpoint string // from which trials start; empty: the file has a specification, or no starting point
+
+	Ready, Setup       []Step // before the checkpoint is taken
+	Probes             map[string]Step
+	Load, Heal, Checks []Step
+
+	Duration     time.Duration // the least time before healing
+	EndsWithLoad bool          // healing does not wait for the faults
+
+	Draw            Draw
+	Seed            uint64
+	Repeat, Confirm int // trials of each plan, and further ones if it has failed
+
+	listed  []listedPlan
+	spec    specSource
+	vars    map[string]string
+	targets []use
+}
+
+// parser reads a File.
+type parser struct {
+	reader
+	targets []use
+}
+
+// Parse checks all that does not depend on the guests. Mistakes come as Problems.
+func Parse(src Source) (*File, error) {
+	p := &parser{reader: reader{file: src.Path}}
+	root := p.document([]byte(src.Text))
+	if root == nil {
+		return nil, p.problems.Err()
+	}
+	whole := entry{key: "a campaign", line: root.Line, value: root}
+	top := p.fields(whole,
+		"name vars spec checkpoint ready setup probes load duration plans draw heal checks seed repeat confirm")
+	if root.Kind != yaml.MappingNode {
+		return nil, p.problems.Err()
+	}
+	if err := p.variables(top["vars"], src.Vars); err != nil {
+		return nil, err
+	}
+	f := &File{
+		Source: src, vars: p.vars,
+		Name:       cmp.Or(strings.TrimSpace(p.text(top["name"])), BaseName(src.Path)),
+		Checkpoint: parsed(&p.reader, top["checkpoint"], p.text(top["checkpoint"]), "", parseCheckpoint),
+		spec:       p.specSource(src, root, top["spec"]),
+		Ready:      p.steps(top["ready"], "wait forbid", bootTimeout),
+		Setup:      p.steps(top["setup"], "wait forbid", bootTimeout),
+		Probes:     p.probes(top["probes"]),
+		Load:       p.steps(top["load"], "wait forbid at check overdue", stepTimeout),
+		Heal:       p.steps(top["heal"], "wait forbid", stepTimeout),
+		Checks:     p.steps(top["checks"], "forbid overdue", stepTimeout),
+		listed:     p.plans(top["plans"]),
+		Draw:       p.draw(top["draw"]),
+		Seed:       p.seed(top["seed"], 1),
+		Repeat:     p.number(top["repeat"], 1, 1, MaxRepeat),
+		Confirm:    p.number(top["confirm"], 2, 0, MaxRepeat),
+	}
+	if f.EndsWithLoad = p.text(top["duration"]) == "load"; !f.EndsWithLoad {
+		f.Duration = p.duration(top["duration"], 0)
+	}
+	f.targets = p.targets
+	if len(p.problems) == 0 {
+		p.contradictions(f, top)
+	}
+	if err := p.problems.Err(); err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+// BaseName returns the name of a file without its directory and extension.
+func BaseName(path string) string {
+	return strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
+}
+
+func parseCheckpoint(s string) (string, error) {
+	id, err := verb.ParseCheckpoint(strings.TrimSpace(s))
+	return id.String(), err
+}
+
+var nameForm = regexp.MustCompile(`^[A-Za-z_]\w{0,63}$`)
+
+// variables reads "vars", and gives them the values in set.
+func (p *parser) variables(of entry, set map[string]string) error {
+	vars := map[string]string{}
+	for _, e := range p.entries(of) {
+		switch {
+		case !nameForm.MatchString(e.key) || strings.HasPrefix(e.key, "FERMATA_"):
+			p.problem(e.line, "vars: a name has letters, digits and _, and does not begin with a digit or FERMATA_")
+		case e.value.Kind != yaml.ScalarNode || len(e.value.Value) > maxVariable || text.Check(e.value.Value) != nil:
+			p.problem(e.line, "%s: want one line of at most %d bytes", e.key, maxVariable)
+		default:
+			vars[e.key] = e.value.Value
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(set)) {
+		if _, declared := vars[name]; !declared && len(p.problems) == 0 {
+			return fault.WithHint(fault.New(fault.Invalid, `%s has no variable %q in "vars"`, p.file, name),
+				text.DidYouMean(name, slices.Sorted(maps.Keys(vars))))
+		}
+		if vars[name] = set[name]; len(set[name]) > maxVariable || text.Check(set[name]) != nil {
+			return fault.New(fault.Invalid, "variable %s: want one line of at most %d bytes", name, maxVariable)
+		}
+	}
+	p.vars = vars
+	return nil
+}
+
+func (p *parser) probes(of entry) map[string]Step {
+	probes := map[string]Step{}
+	for _, e := range p.entries(of) {
+		t, err := ParseTarget(e.key)
+		if err != nil || !slices.Equal(t.Names, []string{e.key}) || e.key == All || e.key == Match {
+			p.problem(e.line, "%q cannot be the name of a probe", e.key)
+		}
+		name := e.key
+		e.key = "probe " + name
+		probes[name] = p.step(e, "", stepTimeout, false)
+	}
+	return probes
+}
+
+// target reads s, the text of e, and notes it for CheckGuests.
+func (p *parser) target(e entry, s string, probes, match bool) Target {
+	t := parsed(&p.reader, e, s, Target{}, ParseTarget)
+	p.targets = append(p.targets, use{Target: t, key: e.key, line: e.line, probes: probes, match: match})
+	return t
+}
+
+// contradictions finds the mistakes that are in no single value.
+func (p *parser) contradictions(f *File, top map[string]entry) {
+	for _, key := range []string{"spec", "ready", "setup"} {
+		if top[key].given() && f.Checkpoint != "" {
+			p.problem(top[key].line, `%q cannot be combined with "checkpoint"`, key)
+		}
+	}
+	if f.EndsWithLoad && len(f.Load) == 0 {
+		p.problem(top["duration"].line, "duration: there is no load")
+	}
+	for _, l := range f.Faults() {
+		if l.Get("when") != "" && len(f.Load) == 0 && f.Duration == 0 {
+			p.problem(l.Line, `"when" waits only while the load runs or "duration" lasts; give one of them`)
+		}
+	}
+	checks := slices.DeleteFunc(slices.Clone(f.Load), func(s Step) bool { return !s.Check })
+	if checks = append(checks, f.Checks...); len(checks) == 0 {
+		p.problem(1, `a campaign needs "checks", or no trial could fail`)
+	}
+	for _, s := range slices.AppendSeq(checks, maps.Values(f.Probes)) {
+		if !s.observes() {
+			p.problem(s.Line, `a check or probe needs "run", "host" or "expect"`)
+		}
+	}
+}
+
+// CheckRunnable reports what a file that is good enough for a bisection lacks for a campaign.
+func (f *File) CheckRunnable() error {
+	r := reader{file: f.Path}
+	switch {
+	case !f.HasSpec() && f.Checkpoint == "":
+		r.problem(1, `a campaign needs "spec" or "checkpoint"`)
+	case f.HasSpec() && len(f.Ready) == 0:
+		r.problem(f.spec.line, `"spec" needs "ready", the steps that pass when the guests have booted`)
+	}
+	if f.Plans() == 0 {
+		r.problem(1, `a campaign needs "plans" or "draw"`)
+	}
+	return r.problems.Err()
+}
+
+// CheckGuests reports the targets that do not fit a cluster with these guests.
+func (f *File) CheckGuests(guests []string) error {
+	r := reader{file: f.Path}
+	f.checkGuests(&r, guests)
+	return r.problems.Err()
+}
+
+func (f *File) checkGuests(r *reader, guests []string) {
+	for name, s := range f.Probes {
+		if slices.Contains(guests, name) {
+			r.problem(s.Line, "probe %s has the name of a guest", name)
+		}
+	}
+	known := slices.AppendSeq(append(slices.Clone(guests), All), maps.Keys(f.Probes))
+	for _, u := range f.targets {
+		_, err := u.Resolve(guests, 0, func(name string) ([]string, error) {
+			switch _, probe := f.Probes[name]; {
+			case probe && !u.probes:
+				return nil, errors.New("a probe cannot use a probe")
+			case name == Match && !u.match:
+				return nil, errors.New(`only "guests" and "to" of a fault with "when" can be match`)
+			case !probe && name != Match:
+				return nil, fault.WithHint(fmt.Errorf("there is no guest or probe %q", name), text.DidYouMean(name, known))
+			}
+			return nil, nil
+		})
+		looksUp := len(without(u.Names, append(slices.Clone(guests), All))) > 0
+		if err != nil && (!looksUp || !errors.Is(err, errNoGuest)) {
+			r.problem(u.line, "%s: %v", u.key, err)
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package scenario
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"fermata/coordinator/spec"
+	"fermata/protocol/typed"
+)
+
+// specSource is the value of "spec": a path, or the specification itself.
+type specSource struct {
+	line int // 0: there is none
+	path string
+	text string // in which each line has the number that it has in the campaign's file
+}
+
+// HasSpec reports whether the campaign boots a cluster of its own.
+func (f *File) HasSpec() bool { return f.spec.line > 0 }
+
+func (p *parser) specSource(src Source, root *yaml.Node, e entry) specSource {
+	if !e.given() || e.value.Kind != yaml.MappingNode {
+		return specSource{line: e.line, path: p.text(e)}
+	}
+	lines := strings.SplitAfter(src.Text, "\n")
+	if next := slices.Index(root.Content, e.value) + 1; next > 0 && next < len(root.Content) {
+		lines = lines[:min(len(lines), root.Content[next].Line-1)]
+	}
+	first, indent := e.value.Line-1, e.value.Column-1
+	if root.Style&yaml.FlowStyle != 0 || first >= len(lines) || indent > len(lines[first]) {
+		p.problem(e.line, "spec: give the specification lines of its own, or name its file")
+		return specSource{line: e.line}
+	}
+	blank := strings.Repeat("\n", first) + strings.Repeat(" ", indent)
+	return specSource{line: e.line, text: blank + strings.Join(lines[first:], "")[indent:]}
+}
+
+// ReadSpec returns the specification of a file that has one, and checks the file against it. It opens none of the
+// guests' files. notices are those of spec.Read.
+func (f *File) ReadSpec(getenv func(string) string) (s *spec.Spec, notices []string, err error) {
+	r := reader{file: f.Path}
+	name, dir, data := f.Path, f.Dir, []byte(f.spec.text)
+	if f.spec.path != "" {
+		if name, err = typed.Expand(f.Dir, f.spec.path, getenv); err == nil {
+			if !filepath.IsAbs(name) {
+				name = typed.Join(f.Dir, name)
+			}
+			data, err = readFile(name)
+		}
+		if err != nil {
+			r.problem(f.spec.line, "spec: %v", err)
+			return nil, nil, r.problems.Err()
+		}
+		dir = filepath.Dir(typed.Settled(name))
+	}
+	data = []byte(Expand(string(typed.Text(data)), f.vars))
+	s, notices, err = spec.Read(name, data, spec.Origin{Dir: dir, Getenv: getenv})
+	if problems, listed := errors.AsType[*spec.Problems](err); listed {
+		r.file = name
+		for _, p := range problems.List {
+			r.problem(p.Line, "%s", strings.TrimPrefix(p.Path+": "+p.Text, ": "))
+		}
+		return nil, nil, r.problems.Err()
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	f.checkSpec(&r, s)
+	return s, notices, r.problems.Err()
+}
+
+// GuestsOf returns the sorted names of the guests of a specification.
+func GuestsOf(s *spec.Spec) (names []string) {
+	for _, g := range s.Guests {
+		names = append(names, g.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+func (f *File) checkSpec(r *reader, s *spec.Spec) {
+	guests := GuestsOf(s)
+	if f.checkGuests(r, guests); len(r.problems) > 0 {
+		return
+	}
+	var logins, disks []string
+	for _, g := range s.Guests {
+		if g.CloudInit != nil && s.HasGateway(g) {
+			logins = append(logins, g.Name)
+		}
+		for _, d := range g.Disks {
+			disks = append(disks, d.Name)
+		}
+	}
+	steps := slices.Concat(f.Ready, f.Setup, f.Load, f.Heal, f.Checks)
+	for _, probe := range f.Probes {
+		steps = append(steps, probe)
+	}
+	for _, step := range steps {
+		in := step.In.Candidates(guests)
+		closed := without(in, logins)
+		if step.Run != "" && len(closed) > 0 && (len(closed) == len(in) || step.In.fixed(guests, 0) != nil) {
+			r.problem(step.Line, `"run" needs a login, but guest %s has no cloud_init or no gateway`, closed[0])
+		}
+	}
+	for _, l := range f.Faults() {
+		if network := l.Get("network"); network != "" && !slices.Contains(s.OnFabric(), network) {
+			r.problem(l.Line, "network: the cluster has no network %q on the fabric", network)
+		}
+		if disk := l.Get("disk"); disk != "" && !slices.Contains(disks, disk) {
+			r.problem(l.Line, "disk: no guest has a disk %q", disk)
+		}
+	}
+}

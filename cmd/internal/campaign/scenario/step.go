@@ -1,0 +1,115 @@
+package scenario
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"fermata/protocol/text"
+	"fermata/protocol/typed"
+)
+
+const (
+	maxSteps    = 100 // in one list
+	stepTimeout = time.Minute
+	bootTimeout = 5 * time.Minute // of the steps before the checkpoint
+)
+
+// Step is something to do. It has Run, or Host, or Wait, or some of Type, Expect and Forbid.
+type Step struct {
+	Line int
+	Name string
+	In   Target
+	User string // for Run; empty: the cluster's own
+
+	Run    string         // for the shell of each guest
+	Host   string         // for the shell of this machine
+	Wait   time.Duration  // only waits
+	Type   string         // a line for each console
+	Expect *regexp.Regexp // must match a line of each console
+	Forbid *regexp.Regexp // must match none
+
+	At           time.Duration // in the load: when it starts
+	Timeout      time.Duration
+	Check        bool // in the load: it is also a check
+	OverdueFails bool // as a check, it fails if it runs out of time
+}
+
+// InGuests reports whether the step is done once for each guest.
+func (s Step) InGuests() bool { return s.Host == "" && s.Wait == 0 }
+
+// stepKeys are the keys that steps have everywhere.
+const stepKeys = "name in user run host type expect timeout "
+
+func (p *parser) steps(of entry, moreKeys string, timeout time.Duration) (steps []Step) {
+	for _, item := range p.items(of, "a step", maxSteps) {
+		steps = append(steps, p.step(item, moreKeys, timeout, true))
+	}
+	return steps
+}
+
+// step reads a step. probes says whether its target may name probes.
+func (p *parser) step(of entry, moreKeys string, timeout time.Duration, probes bool) Step {
+	before := len(p.problems)
+	f := p.fields(of, stepKeys+moreKeys)
+	s := Step{
+		Line: of.line, User: p.text(f["user"]), Run: p.text(f["run"]), Host: p.text(f["host"]),
+		Type: strings.TrimRight(p.text(f["type"]), "\n"), Expect: p.pattern(f["expect"]), Forbid: p.pattern(f["forbid"]),
+		Wait: p.duration(f["wait"], 0), At: p.duration(f["at"], 0), Timeout: p.duration(f["timeout"], timeout),
+		Check: parsed(&p.reader, f["check"], p.text(f["check"]), false, typed.Bool),
+		In:    p.target(f["in"], p.names(f["in"]), probes, false),
+	}
+	overdue := p.text(f["overdue"])
+	if s.OverdueFails = overdue == "fail"; !s.OverdueFails && overdue != "" && overdue != "inconclusive" {
+		p.problem(f["overdue"].line, "overdue: want fail or inconclusive")
+	}
+	if len(p.problems) == before && of.value.Kind == yaml.MappingNode {
+		if problem := s.problem(f); problem != "" {
+			p.problem(of.line, "%s %s", of.key, problem)
+		}
+	}
+	s.Name = text.Clip(strings.Join(strings.Fields(cmp.Or(p.text(f["name"]), s.describe())), " "), 80)
+	return s
+}
+
+func (s Step) problem(f map[string]entry) string {
+	actions := 0
+	for _, has := range []bool{s.Run != "", s.Host != "", s.Wait > 0, s.Type != "" || s.Expect != nil || s.Forbid != nil} {
+		if has {
+			actions++
+		}
+	}
+	switch {
+	case actions == 0:
+		return `does nothing; give it "run", "host" or "expect"`
+	case actions > 1:
+		return `can do only one of these: "run", "host", "wait", or use consoles`
+	case !s.InGuests() && f["in"].given():
+		return `with "host" or "wait" is done in no guest; remove "in"`
+	case s.Run == "" && s.User != "":
+		return `has a "user" only with "run"`
+	case s.Type != "" && s.Forbid != nil && s.Expect == nil:
+		return `with "type" and "forbid" needs "expect", to know when the answer is complete`
+	case s.Timeout == 0:
+		return "needs a timeout above 0"
+	}
+	return ""
+}
+
+func (s Step) describe() string {
+	switch {
+	case s.Wait > 0:
+		return "wait " + s.Wait.String()
+	case s.Type == "" && s.Expect != nil:
+		return "expect " + s.Expect.String()
+	case s.Type == "" && s.Forbid != nil:
+		return "forbid " + s.Forbid.String()
+	}
+	return cmp.Or(s.Run, s.Host, s.Type)
+}
+
+// observes reports whether the step can have another result than a pass.
+func (s Step) observes() bool { return s.Wait == 0 && (s.Type == "" || s.Expect != nil) }
