@@ -1,0 +1,127 @@
+package trial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/protocol/text"
+)
+
+const (
+	// tailBytes is how much of an output the results keep.
+	tailBytes = 4 << 10
+	// drainTime is how long processes that a command on the host has left behind may keep its output open.
+	drainTime = time.Second
+	// cannotTell is the exit status with which a check says that it is inconclusive, as for git bisect run. A shell
+	// has the next two for a program that it cannot execute or find.
+	cannotTell, notFound = 125, 127
+)
+
+func decimal[T int | uint64](n T) string { return fmt.Sprint(n) }
+
+// tail keeps the end of what is written to it. Several goroutines may write.
+type tail struct {
+	limit int
+	mu    sync.Mutex
+	data  []byte // guarded by mu
+}
+
+func (t *tail) Write(p []byte) (int, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.data = append(t.data, p[max(0, len(p)-t.limit):]...)
+	t.data = slices.Delete(t.data, 0, max(0, len(t.data)-t.limit))
+	return len(p), nil
+}
+
+func (t *tail) String() string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return strings.ToValidUTF8(string(t.data), "\uFFFD")
+}
+
+// exited returns the result of a command that has ended by itself.
+func exited(status int, output *tail) result {
+	r := result{verdict: outcome.Fail, ran: true, reason: fmt.Sprint("exit status ", status), output: output.String()}
+	switch {
+	case status == 0:
+		r.verdict, r.reason = outcome.Pass, ""
+	case status >= cannotTell && status <= notFound:
+		r.verdict, r.ran = outcome.Inconclusive, false
+	}
+	return r
+}
+
+func (v *visit) varsOf(guest string) map[string]string {
+	vars := maps.Clone(v.vars)
+	vars["FERMATA_GUEST"] = guest
+	return vars
+}
+
+// runInGuest runs the command of a step through ssh.
+func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) result {
+	session, discard, err := v.logIn(ctx, account{guest, s.User})
+	if err != nil {
+		return unknown("no login: %v", err)
+	}
+	line, vars := "export", v.varsOf(guest)
+	for _, name := range slices.Sorted(maps.Keys(vars)) {
+		line += " " + name + "=" + text.Command(vars[name])
+	}
+	output := &tail{limit: tailBytes}
+	returned := ifHanging(ctx, discard)
+	status, err := session.Run(ctx, line+"; "+s.Run, nil, output, output)
+	returned()
+	switch {
+	case err == nil:
+		return exited(status, output)
+	case ctx.Err() != nil:
+		return overdue(s, "it has not ended", output.String())
+	}
+	discard()
+	r := unknown("the connection has ended: %v", err)
+	r.ran, r.output = true, output.String()
+	return r
+}
+
+// runOnHost runs the command of a step with sh. Its process group ends with it. stdout may be nil.
+func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer) result {
+	output := &tail{limit: tailBytes}
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", s.Host)
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = v.File.Dir, output, output, drainTime
+	if stdout != nil {
+		cmd.Stdout = stdout
+	}
+	cmd.Env = slices.Concat(os.Environ(), v.Env, []string{"PWD=" + cmd.Dir, "FERMATA_TRIAL_DIR=" + v.dir})
+	for name, value := range v.vars {
+		cmd.Env = append(cmd.Env, name+"="+value)
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	if err := cmd.Start(); err != nil {
+		return unknown("%v", err)
+	}
+	err := cmd.Wait()
+	_ = cmd.Cancel() // mostly, the group is empty
+	switch state := cmd.ProcessState; {
+	case state != nil && state.Exited():
+		return exited(state.ExitCode(), output)
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return overdue(s, "it has not ended", output.String())
+	}
+	r := unknown("%v", err) // a signal from elsewhere says nothing about the guests
+	r.output = output.String()
+	return r
+}

@@ -1,0 +1,276 @@
+package trial
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/protocol/api"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+const (
+	// maxLine is the length at which a line of a console is broken.
+	maxLine = 64 << 10
+	// releaseTime is how long a node may take to notice that the last visit has left a console.
+	releaseTime = 2 * time.Second
+)
+
+// errEnough ends the reading of a console.
+var errEnough = errors.New("enough")
+
+// lines passes each line that is written to it to see, without its end and without escape sequences. Once see returns
+// false, Write returns errEnough.
+type lines struct {
+	see    func(line string) (more bool)
+	filter text.Filter
+	rest   []byte
+}
+
+func (l *lines) Write(p []byte) (int, error) {
+	l.rest = l.filter.Append(l.rest, p)
+	for {
+		line, rest, whole := bytes.Cut(l.rest, []byte("\n"))
+		if !whole && len(line) < maxLine {
+			return len(p), nil
+		}
+		if l.rest = rest; !l.see(strings.Trim(string(line), "\r")) {
+			return len(p), errEnough
+		}
+	}
+}
+
+// console is the serial port of a guest. A visit attaches to it to type, and for the patterns of faults, because a
+// node passes on the output at once only then. Steps read the node's log instead, in which each byte has a position.
+type console struct {
+	read atomic.Uint64 // a position that the log has reached
+	turn chan struct{} // holds a value while somebody uses conn
+	conn *attach.Conn  // nil: not attached yet
+}
+
+func (v *visit) consoleOf(guest string) *console {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.consoles[guest] == nil {
+		v.consoles[guest] = &console{turn: make(chan struct{}, 1)}
+	}
+	return v.consoles[guest]
+}
+
+// attach makes sure that the visit is attached to a console, and types input there.
+func (v *visit) attach(ctx context.Context, guest, input string) (err error) {
+	c := v.consoleOf(guest)
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if c.conn == nil {
+		if c.conn, err = v.dialConsole(ctx, guest); err != nil {
+			return err
+		}
+	}
+	conn := c.conn
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // a guest may take no input
+	if _, err = io.WriteString(conn, input); err != nil {
+		c.conn = nil
+	}
+	return err
+}
+
+func (v *visit) dialConsole(ctx context.Context, guest string) (conn *attach.Conn, err error) {
+	life, end := context.WithCancel(v.life)
+	defer context.AfterFunc(ctx, end)()
+	begun := time.Now()
+	_ = wait.Until(life, firstPause, func() (bool, error) { // if life ends, err is the last refusal
+		conn, err = attach.Dial(life, v.Operator, &api.AttachTarget{Cluster: v.Cluster, Guest: guest, Console: true})
+		return fault.ClassOf(err) != fault.Busy || time.Since(begun) > releaseTime, nil
+	})
+	if err != nil {
+		end()
+		return nil, err
+	}
+	v.ended.Go(func() {
+		defer end()
+		// If the connection breaks, patterns are not found, and that makes their trial inconclusive.
+		_, _ = io.Copy(&lines{see: func(line string) bool { return v.show(guest, line) }}, conn)
+	})
+	return conn, nil
+}
+
+// watch waits for the first new line that matches a pattern.
+type watch struct {
+	pattern *regexp.Regexp
+	guests  []string
+	found   chan sighting // has room for one
+}
+
+type sighting struct {
+	guest, line string
+	at          time.Time
+}
+
+// addWatch returns the function that removes the watch.
+func (v *visit) addWatch(w *watch) (remove func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.watches = append(v.watches, w)
+	return func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.watches = slices.DeleteFunc(v.watches, func(other *watch) bool { return other == w })
+	}
+}
+
+// show passes a line to the watches. It always wants more.
+func (v *visit) show(guest, line string) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.watches = slices.DeleteFunc(v.watches, func(w *watch) bool {
+		matches := slices.Contains(w.guests, guest) && w.pattern.MatchString(line)
+		if matches {
+			w.found <- sighting{guest, line, time.Now()}
+		}
+		return matches
+	})
+	return true
+}
+
+// readLog copies the log of a console from a position on. It returns the position that it has reached, and whether the
+// node had dropped a part.
+func (v *visit) readLog(
+	ctx context.Context, guest string, from uint64, follow bool, to io.Writer,
+) (end uint64, trimmed bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := v.Operator.Console(ctx, &api.ConsoleRequest{
+		Cluster: v.Cluster, Guest: guest, Offset: from, Follow: follow,
+	})
+	for end = from; err == nil; {
+		var chunk *api.ConsoleChunk
+		if chunk, err = stream.Recv(); err == nil {
+			trimmed = trimmed || chunk.GetOffset() > end
+			end = max(end, chunk.GetOffset()) + uint64(len(chunk.GetData()))
+			_, err = to.Write(chunk.GetData())
+		}
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, errEnough) {
+		err = nil
+	}
+	return end, trimmed, err
+}
+
+// followLog is readLog with follow. A node looks at a followed log only every 100 ms, but at once for a new call. So
+// followLog makes one when hint says that there is something to see.
+func (v *visit) followLog(
+	ctx context.Context, guest string, from uint64, hint <-chan sighting, to io.Writer,
+) (trimmed bool, err error) {
+	first, again := context.WithCancel(ctx)
+	defer again()
+	v.ended.Go(func() {
+		select {
+		case <-hint:
+			again()
+		case <-first.Done():
+		}
+	})
+	from, trimmed, err = v.readLog(first, guest, from, true, to)
+	if err == nil || first.Err() == nil || ctx.Err() != nil {
+		return trimmed, err
+	}
+	_, later, err := v.readLog(ctx, guest, from, true, to)
+	return trimmed || later, err
+}
+
+// useConsole does a step with Type, Expect or Forbid in one guest.
+func (v *visit) useConsole(ctx context.Context, s scenario.Step, guest string) result {
+	if s.Type == "" {
+		return v.scan(ctx, s, guest, 0, nil, nil)
+	}
+	c, input := v.consoleOf(guest), scenario.Expand(s.Type, v.varsOf(guest))
+	var from uint64
+	var err error
+	answer := &watch{pattern: s.Expect, guests: []string{guest}, found: make(chan sighting, 1)}
+	if s.Expect != nil {
+		defer v.addWatch(answer)()
+		from, _, err = v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
+		c.read.Store(from)
+	}
+	if err == nil {
+		err = v.attach(ctx, guest, input+"\n")
+	}
+	switch {
+	case err != nil:
+		return unknown("cannot type: %v", err)
+	case s.Expect == nil:
+		return result{verdict: outcome.Pass, ran: true}
+	}
+	return v.scan(ctx, s, guest, from, strings.Split(input, "\n"), answer.found)
+}
+
+// scan looks for the patterns of a step. It skips the echo of the lines that were typed, which often contain them.
+func (v *visit) scan(
+	ctx context.Context, s scenario.Step, guest string, from uint64, typed []string, hint <-chan sighting,
+) result {
+	output, r := &tail{limit: tailBytes}, result{ran: true}
+	seen := &lines{see: func(line string) bool {
+		_, _ = fmt.Fprintln(output, line) // a tail never fails
+		switch {
+		case len(typed) > 0 && strings.HasSuffix(line, typed[0]):
+			typed = typed[1:]
+		case s.Forbid != nil && s.Forbid.MatchString(line):
+			r.verdict, r.reason = outcome.Fail, "the console shows "+quote(line)
+		case s.Expect != nil && s.Expect.MatchString(line):
+			r.verdict = outcome.Pass
+		}
+		return r.verdict == ""
+	}}
+	var trimmed bool
+	var err error
+	if s.Expect != nil {
+		trimmed, err = v.followLog(ctx, guest, from, hint, seen)
+	} else if _, trimmed, err = v.readLog(ctx, guest, from, false, seen); r.verdict == "" && err == nil {
+		if len(seen.rest) > 0 { // a guest that dies may not end its last line
+			seen.see(string(seen.rest))
+		}
+		r.verdict = cmp.Or(r.verdict, outcome.Pass)
+	}
+	switch {
+	case r.verdict == outcome.Pass && trimmed && s.Forbid != nil:
+		r = unknown("the node has dropped a part of the console")
+	case r.verdict != "":
+	case s.Expect != nil && expired(ctx):
+		r = overdue(s, "the console has not shown "+quote(s.Expect.String()), "")
+	case err == nil:
+		r = unknown("the guest has ended")
+	default:
+		r = unknown("cannot read the console: %v", err)
+	}
+	r.output = output.String()
+	return r
+}
+
+// expired reports whether the deadline of ctx has passed. A server may notice that before ctx does.
+func expired(ctx context.Context) bool {
+	deadline, set := ctx.Deadline()
+	return set && time.Until(deadline) < time.Millisecond
+}
+
+func quote(s string) string { return `"` + text.Clip(s, 200) + `"` }

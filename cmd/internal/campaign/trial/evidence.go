@@ -1,0 +1,141 @@
+package trial
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/pcapng"
+	"fermata/cmd/internal/remote"
+	"fermata/protocol/api"
+	"fermata/protocol/text"
+)
+
+// maxCapture ends a capture, so that a busy network does not fill the disk. It counts the bytes of frames.
+const maxCapture = 256 << 20
+
+// capture is the recording of a network. Each trial makes one, because a failure may not repeat.
+type capture struct {
+	name  string // of its file
+	stop  context.CancelFunc
+	ended chan struct{}
+	err   error // why it is incomplete; may be read when ended is closed
+}
+
+// capture begins to record all networks.
+func (v *visit) capture() (all []*capture) {
+	for _, network := range v.Networks {
+		ctx, stop := context.WithCancel(v.life)
+		c := &capture{name: network + ".pcapng", stop: stop, ended: make(chan struct{})}
+		all = append(all, c)
+		v.ended.Go(func() {
+			defer close(c.ended)
+			defer stop()
+			c.err = v.create(c.name, func(w io.Writer) error { return v.trace(ctx, network, w) })
+		})
+	}
+	return all
+}
+
+// create writes a file of the trial.
+func (v *visit) create(name string, write func(io.Writer) error) error {
+	f, err := os.Create(filepath.Join(v.dir, name))
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(f)
+	return errors.Join(write(w), w.Flush(), f.Close())
+}
+
+// trace records a network until ctx ends.
+func (v *visit) trace(ctx context.Context, network string, to io.Writer) error {
+	w, err := pcapng.New(to)
+	if err != nil {
+		return err
+	}
+	stream, err := v.Operator.Trace(ctx, &api.TraceRequest{Cluster: v.Cluster, Network: network})
+	for size := 0; err == nil; {
+		var chunk *api.TraceChunk
+		if chunk, err = stream.Recv(); err != nil {
+			break
+		}
+		for _, f := range chunk.GetFrames() {
+			size += len(f.GetData())
+		}
+		if size > maxCapture {
+			return fmt.Errorf("it has only the first %d MiB", maxCapture>>20)
+		}
+		if err := w.Write(chunk); err != nil {
+			return err
+		}
+	}
+	switch {
+	case ctx.Err() == nil && !errors.Is(err, io.EOF):
+		return err
+	case w.Lost() > 0:
+		return fmt.Errorf("it lacks %d frames", w.Lost())
+	}
+	return nil
+}
+
+// keep saves the consoles and the captures and, after a failure, the guests. relative is the trial's directory.
+func (v *visit) keep(ctx context.Context, t outcome.Trial, relative string, captures []*capture) *outcome.Evidence {
+	e := &outcome.Evidence{}
+	problem := func(what string, err error) {
+		if err != nil {
+			e.Problems = append(e.Problems, oneLine(what+": "+err.Error()))
+		}
+	}
+	if t.Verdict == outcome.Fail {
+		var err error
+		e.Checkpoint, err = v.Checkpoint(ctx, fmt.Sprintf("trial %d has failed", t.Number))
+		problem("checkpoint", err)
+	}
+	for _, c := range captures {
+		c.stop()
+		<-c.ended
+		e.Captures = append(e.Captures, filepath.Join(relative, c.name))
+		problem(c.name, c.err)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime) // the next rewind empties the consoles
+	defer cancel()
+	for _, guest := range v.Guests {
+		name, end := guest+".log", &tail{limit: tailBytes}
+		problem(name, v.create(name, func(w io.Writer) error {
+			_, _, err := v.readLog(ctx, guest, 0, false, &harmless{to: io.MultiWriter(w, end)})
+			return err
+		}))
+		kept := outcome.Console{Guest: guest, Path: filepath.Join(relative, name), Tail: end.String()}
+		e.Consoles = append(e.Consoles, kept)
+	}
+	return e
+}
+
+// harmless writes only what cannot command a terminal, because people look at logs with cat.
+type harmless struct {
+	to     io.Writer
+	filter text.Filter
+}
+
+func (h *harmless) Write(p []byte) (int, error) {
+	_, err := h.to.Write(h.filter.Append(nil, p))
+	return len(p), err
+}
+
+// Checkpoint takes a checkpoint of the cluster, and returns its ID. Its label names the campaign and what.
+func (s Stage) Checkpoint(ctx context.Context, what string) (string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	label := "campaign " + text.Clip(text.Shown(s.File.Name), 100) + ": " + what
+	events, err := s.Operator.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: s.Cluster, Label: label})
+	if err != nil {
+		return "", err
+	}
+	last, err := remote.Result(events, func(*api.Event) {})
+	return last.GetCheckpoint().GetId(), err
+}

@@ -1,0 +1,105 @@
+package trial
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// maxStandIns limits the guests that Rehearse tries for a target.
+const maxStandIns = 8
+
+// Prepare waits until the guests are ready, and sets them up. Commands on the host get dir for their files. It tells
+// what it is doing.
+func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error {
+	v := newVisit(ctx, s, 0, s.File.Seed, dir)
+	defer v.close()
+	phase := func(name string, steps []scenario.Step, how way) error {
+		for _, step := range steps {
+			tell(name + ": " + step.Name)
+			r, found := firstProblem(v.do(ctx, step, how))
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			if found {
+				return unprepared(s.File, name, step, r)
+			}
+		}
+		return nil
+	}
+	if err := phase("ready", s.File.Ready, v.insist); err != nil {
+		return err
+	}
+	return phase("setup", s.File.Setup, v.attempt)
+}
+
+func unprepared(f *scenario.File, phase string, s scenario.Step, r result) error {
+	class, reason := fault.Invalid, describe(phase+" step", s.Name, r.guest, r.reason)
+	if r.late || phase == "ready" && (s.Forbid == nil || r.verdict != outcome.Fail) {
+		class = fault.Deadline
+	}
+	if lines := strings.Split(strings.TrimSpace(r.output), "\n"); lines[len(lines)-1] != "" {
+		reason += ", after it printed " + quote(lines[len(lines)-1])
+	}
+	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(reason))
+}
+
+// Rehearse asks the coordinator whether it could inject the faults of the file, and changes nothing. Its refusals come
+// as scenario.Problems. Where only a trial can tell the guest, one guest that takes the fault is enough.
+func Rehearse(ctx context.Context, s Stage) error {
+	var problems scenario.Problems
+	refusals := map[string]error{}
+	for _, l := range s.File.Faults() {
+		f := l.Sample()
+		err, known := refusals[f.String()]
+		if !known {
+			err = s.rehearse(ctx, f)
+			refusals[f.String()] = err
+		}
+		switch fault.ClassOf(err) {
+		case fault.None:
+		case fault.Invalid, fault.NotFound:
+			problems = append(problems, scenario.Problem{File: s.File.Path, Line: l.Line, Text: text.OneLine(err)})
+		default:
+			return fmt.Errorf("try the fault in line %d: %w", l.Line, err)
+		}
+	}
+	return problems.Err()
+}
+
+func (s Stage) rehearse(ctx context.Context, f scenario.Fault) error {
+	strike, err := f.Strike()
+	if err != nil {
+		return err
+	}
+	var tried []string
+	for i := range maxStandIns {
+		// The seed varies what "any" selects. Different probes get different guests.
+		strike.Fault.Seed = uint64(i + 1)
+		var asked []string
+		aimed, aimErr := s.aim(strike, func(name string) ([]string, error) {
+			if !slices.Contains(asked, name) {
+				asked = append(asked, name)
+			}
+			at := (i + slices.Index(asked, name)) % len(s.Guests)
+			return s.Guests[at : at+1], nil
+		})
+		key := fmt.Sprint(aimed.GetGuests(), aimed.GetTo())
+		if aimErr != nil || slices.Contains(tried, key) {
+			continue
+		}
+		tried = append(tried, key)
+		_, err = s.Operator.Inject(ctx, &api.InjectRequest{Cluster: s.Cluster, Fault: aimed, DryRun: true})
+		if class := fault.ClassOf(err); class != fault.Invalid && class != fault.NotFound {
+			break
+		}
+	}
+	return err
+}

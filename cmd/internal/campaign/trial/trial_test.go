@@ -1,0 +1,233 @@
+package trial_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/trial"
+	"fermata/cmd/internal/operatortest"
+	"fermata/protocol/fault"
+	"fermata/protocol/wait/waittest"
+)
+
+const (
+	pass, fail, open = outcome.Pass, outcome.Fail, outcome.Inconclusive
+
+	passes, fails = "checks: [{host: 'true'}]\n", "checks: [{host: 'false'}]\n"
+	reset         = "{kind: reset, guests: a}"
+	misses        = "{kind: drop, port: 1, for: 1ms}"
+)
+
+// until is a command that returns when a file exists.
+func until(file string) string { return "until test -e " + file + "; do sleep 0.01; done" }
+
+func TestVerdicts(t *testing.T) {
+	for _, c := range []struct {
+		verdict      outcome.Verdict
+		reason, text string
+		faults       []string
+	}{
+		{pass, "", passes, []string{reset}},
+		{fail, `check "false": exit status 1`, fails, nil},
+		{fail, "exit status 1", fails, []string{misses}},
+		{fail, `check "exit 3"`, "checks: [{host: exit 125}, {host: exit 3}]", nil},
+		{open, "it has hit nothing", passes, []string{reset, misses}},
+		{open, "not here", passes, []string{"{kind: drop, port: 2, for: 1ms}"}},
+		{open, "no console has shown", passes + "duration: 1ms", []string{"{kind: reset, guests: a, when: x}"}},
+		{open, "exit status 125", "checks: [{host: exit 125}]", nil},
+		{open, "exit status 127", "checks: [{host: no-such-program}]", nil},
+		{open, "signal: killed", "checks: [{host: kill -9 $$}]", nil},
+		{open, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms}]", nil},
+		{fail, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
+		{pass, "", passes + "load: [{host: 'false'}]", nil},
+		{open, `load "no-such-program"`, passes + "load: [{host: no-such-program}]", nil},
+		{fail, `check "false"`, "load: [{host: 'false', check: true}]", nil},
+		{pass, "", passes + "heal: [{host: 'test -e once || ! touch once'}]", nil},
+		{open, `healing step "false"`, passes + "heal: [{host: 'false', timeout: 20ms}]", nil},
+		{fail, "(after healing step", fails + "heal: [{host: 'false', timeout: 20ms}]", nil},
+		{open, "no login", "checks: [{run: 'true', timeout: 1s}]", nil},
+		{pass, "", "checks: [{host: test $FERMATA_SEED.$FERMATA_TRIAL.$FERMATA_CLUSTER = 42.7.demo}]", nil},
+	} {
+		newWorld(t).want(c.verdict, c.reason, c.text, c.faults...)
+	}
+}
+
+func TestPhases_ComeInOrder(t *testing.T) {
+	text := "load: [{host: 'test -e reset && " + until("flip") + " && ! test -e clear', check: true}]\n" +
+		"heal: [{host: test -e clear && touch healed}]\nchecks: [{host: test -e healed}]"
+	got := newWorld(t).want(pass, "", text, "{kind: flip, guests: b, at: 30ms}", reset,
+		"{kind: pause, guests: a, at: 31ms, for: 50ms}")
+	flip, pause, check := got.Faults[0], got.Faults[2], got.Checks[1]
+	if flip.AtUS < 30_000 || flip.Hits != 1 || pause.ForUS != 50_000 || check.AtUS < pause.AtUS+pause.ForUS {
+		t.Errorf("faults %+v, check %+v", got.Faults, check)
+	}
+	if first, last := got.Timeline[0], got.Timeline[len(got.Timeline)-1]; len(got.Timeline) != 6 ||
+		first.Text != "reset guests=a" || last.Verdict != pass {
+		t.Errorf("timeline %+v", got.Timeline)
+	}
+}
+
+func TestFaults_CanEndWithTheLoad(t *testing.T) {
+	const text = passes + "duration: load\nload: [{host: 'true'}]"
+	w := newWorld(t)
+	if w.want(pass, "", text, "{kind: pause, guests: a, for: 1h}"); !w.has("clear") {
+		t.Error("the fault was not cleared")
+	}
+	w.want(open, "the load ended before it began", text, "{kind: reset, guests: a, at: 1h}")
+}
+
+func TestFaults_ThatStayPreventChecks(t *testing.T) {
+	w := newWorld(t)
+	w.deaf = true
+	w.want(open, "no answer", fails, reset)
+}
+
+func TestFault_StrikesTheGuestThatShowsItsPattern(t *testing.T) {
+	text := passes + "load: [{in: b, type: say acked $FERMATA_SEED}, {host: " + until("reset") + "}]"
+	got := newWorld(t).want(pass, "", text, `{kind: reset, guests: match, when: '^\w: acked 42$', at: 5ms}`)
+	seen := got.Timeline[slices.IndexFunc(got.Timeline, func(e outcome.Event) bool {
+		return e.Kind == outcome.ConsoleEvent
+	})]
+	if f := got.Faults[0]; !slices.Equal(f.Guests, []string{"b"}) || seen.Text != "b: acked 42" ||
+		f.AtUS < seen.AtUS+5000 {
+		t.Errorf("fault %+v after %+v", f, seen)
+	}
+}
+
+func TestProbes(t *testing.T) {
+	const strike = "{kind: reset, guests: not leader}"
+	for _, probe := range []string{
+		"{host: 'test -e once && echo a; touch once'}", "{type: say leader, expect: 'a: leader'}",
+	} {
+		got := newWorld(t).want(pass, "", passes+"probes: {leader: "+probe+"}", strike)
+		if !slices.Equal(got.Faults[0].Guests, []string{"b"}) {
+			t.Errorf("%s: fault %+v", probe, got.Faults[0])
+		}
+	}
+	newWorld(t).want(open, "has found no guest", passes+"probes: {leader: {host: echo c, timeout: 50ms}}", strike)
+}
+
+func TestConsoleChecks(t *testing.T) {
+	for _, c := range []struct {
+		verdict       outcome.Verdict
+		reason, check string
+	}{
+		{pass, "", "{forbid: oops}"},
+		{fail, `in a: the console shows "kernel panic"`, "{forbid: panic}"},
+		{fail, "last words", "{forbid: last}"},
+		{pass, "", "{in: a, expect: '^booted$'}"},
+		{open, "in b: the console has not shown", "{in: b, expect: booted, timeout: 20ms}"},
+		{pass, "", "{in: b, type: say fine, expect: fine, forbid: '^#'}"},
+		{open, "", "{in: a, type: say hello, expect: booted, timeout: 100ms}"},
+		{open, "", "{in: b, type: echo fine, expect: fine, timeout: 100ms}"},
+		{fail, "b: lost 42", "{in: b, type: say lost $FERMATA_SEED, expect: 'b:', forbid: lost}"},
+	} {
+		w := newWorld(t)
+		w.print("a", "booted\r\nkernel \x1b[31mpanic\r\nlast words")
+		w.want(c.verdict, c.reason, "checks: ["+c.check+"]")
+	}
+	w := newWorld(t)
+	w.print("a", "panic\nfine\n")
+	w.trimmed = len("panic\n")
+	w.want(open, "dropped a part", "checks: [{in: a, forbid: panic}]")
+}
+
+func TestEvidence(t *testing.T) {
+	const leaves = "load: [{host: touch $FERMATA_TRIAL_DIR/history}]\n"
+	w := newWorld(t)
+	if got := w.want(pass, "", leaves+passes); got.Evidence != nil || w.has("trials/7") {
+		t.Errorf("a pass keeps %+v", got.Evidence)
+	}
+	if e := w.want(open, "", passes, misses).Evidence; e.Checkpoint != "" || len(e.Consoles) != 2 {
+		t.Errorf("an inconclusive trial keeps %+v", e)
+	}
+	w.print("a", "\x1b]0;title\abefore the end\n")
+	got := w.want(fail, "", leaves+`checks: [{host: 'printf "why\377"; false'}]`)
+	e := got.Evidence
+	log, err := os.ReadFile(filepath.Join(w.dir, e.Consoles[0].Path))
+	must(t, err)
+	if string(log) != "before the end\n" || e.Consoles[0].Tail != string(log) || got.Checks[0].Output != "why\uFFFD" ||
+		e.Checkpoint == "" || !w.has(e.Captures[0]) || !w.has("trials/7/history") || len(e.Problems) > 0 {
+		t.Errorf("console %q, evidence %+v, checks %+v", log, e, got.Checks)
+	}
+}
+
+func TestInterrupt_ClearsFaultsAndEndsCommands(t *testing.T) {
+	w := newWorld(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error)
+	go func() {
+		_, err := w.start(ctx, fails+"load: [{host: 'sleep 600 & echo $! > new; mv new pid; wait'}]",
+			"{kind: pause, guests: a, for: 1h}")
+		ended <- err
+	}()
+	waittest.Until(t, time.Minute, "the load runs", func() bool { return w.has("pid") })
+	cancel()
+	if err := <-ended; !errors.Is(err, context.Canceled) || !w.has("clear") || w.has("trials/7") {
+		t.Errorf("error %v, cleared: %t", err, w.has("clear"))
+	}
+	pid, err := os.ReadFile(filepath.Join(w.dir, "pid"))
+	must(t, err)
+	waittest.Until(t, time.Minute, "the load's child has ended", func() bool {
+		command, _ := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/cmdline")
+		return !strings.HasPrefix(string(command), "sleep")
+	})
+}
+
+func TestCommandsInGuests(t *testing.T) {
+	server, guests := operatortest.WithGuests(t)
+	w := worldOf(t, server)
+	w.dir = guests.Dir
+	guests.Refuse("b", 2) // as while it boots
+	// The kill comes when the load runs. It must end that command, and the check must log in again.
+	got := w.want(fail, `check "seed" in b: exit status 1`, `
+probes:
+  leader: {run: test $GUEST = a}
+  busy: {host: test -e a/running && echo a}
+load: [{in: leader, run: 'touch ~/running; sleep 600', timeout: 1h}]
+checks: [{name: seed, run: 'echo $FERMATA_GUEST $FERMATA_SEED; test $GUEST = a'}]
+`, "{kind: kill, guests: busy, at: 1ms, for: 1ms}")
+	if len(got.Checks) != 2 || got.Checks[0].Verdict != pass || !strings.HasSuffix(got.Checks[1].Output, "b 42\n") {
+		t.Errorf("checks %+v", got.Checks)
+	}
+}
+
+func TestPrepare(t *testing.T) {
+	w := newWorld(t)
+	prepare := func(text string) error {
+		return trial.Prepare(t.Context(), w.stage(passes+text), w.dir, func(string) {})
+	}
+	must(t, prepare("ready: [{host: 'test -e once || ! touch once'}]\nsetup: [{host: test -e once && touch set}]"))
+	if !w.has("set") {
+		t.Error("the setup has not run")
+	}
+	err := prepare("setup:\n  - host: echo first; echo no disk; false")
+	if want := `f.yaml:3: setup step`; !strings.HasPrefix(fmt.Sprint(err), want) ||
+		!strings.HasSuffix(fmt.Sprint(err), `exit status 1, after it printed "no disk"`) {
+		t.Errorf("error %v", err)
+	}
+	if err := prepare("ready: [{expect: up, timeout: 20ms}]"); fault.ClassOf(err) != fault.Deadline {
+		t.Errorf("error %v", err)
+	}
+}
+
+func TestRehearse_NamesFaultsThatNoGuestTakes(t *testing.T) {
+	w := newWorld(t)
+	err := trial.Rehearse(t.Context(), w.stage(passes+`probes: {leader: {host: echo b}}
+draw:
+  from:
+    - {kind: clock, guests: leader, step: 1s}
+    - {kind: clock, guests: a, step: 1s..2s}
+`))
+	if fmt.Sprint(err) != "f.yaml:6: not here" || w.has("clock") {
+		t.Errorf("error %v", err)
+	}
+}
