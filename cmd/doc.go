@@ -4,6 +4,7 @@
 // The commands, by what they work on:
 //
 //	cluster     clusters, checkpoints and nodes, through the coordinator
+//	campaign    series of trials with faults, from one checkpoint
 //	repo        a repository, without a coordinator
 //	batch       batch jobs: hooks and job scripts
 //	machine     this machine and its certificates
@@ -19,6 +20,7 @@
 //	doctor      the checks of a machine
 //	lab         a complete installation on one machine
 //	saveddisk   a disk of a checkpoint, as its guest saw it
+//	pcapng      the trace of a network as a file
 //	config      the daemons' configuration files
 //	setting     how the values in such files are decoded
 //

@@ -9,6 +9,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/batch"
+	"fermata/cmd/internal/campaign"
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
@@ -112,6 +113,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op := &verb.Operator{Env: env}
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
+	inGroup(root, groupOperate, campaign.Command(op))
 	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))

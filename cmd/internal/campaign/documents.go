@@ -1,0 +1,175 @@
+package campaign
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/campaign/engine"
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/results"
+	"fermata/cmd/internal/render"
+	"fermata/protocol/text"
+)
+
+// The plans that a table lists, and those that it explains. The reports and JSON have all.
+const maxRows, maxExplained = 20, 5
+
+// page collects the output for people. All of it may come from guests, so it shows control characters as escapes.
+type page struct{ strings.Builder }
+
+func (p *page) line(format string, args ...any) {
+	p.WriteString(text.Shown(fmt.Sprintf(format, args...)) + "\n")
+}
+
+func (p *page) table(rows *render.Rows) {
+	_ = rows.Write(p) // a Builder never fails
+	p.line("")
+}
+
+func (p *page) print(w io.Writer) error {
+	_, err := io.WriteString(w, p.String())
+	return err
+}
+
+func counts(t outcome.Tally) string {
+	return fmt.Sprintf("%d passed, %d failed, %d inconclusive", t.Passed, t.Failed, t.Inconclusive)
+}
+
+func several(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
+
+func rounded(us uint64) time.Duration {
+	return (time.Duration(us) * time.Microsecond).Round(time.Millisecond)
+}
+
+// summary is the output of "campaign run" and "campaign repeat".
+type summary struct{ outcome.Campaign }
+
+// WriteTable implements render.Document. It lists failed plans first, and those that have passed only if all fit.
+func (s summary) WriteTable(w io.Writer) error {
+	var shown []outcome.Plan
+	for _, v := range []outcome.Verdict{outcome.Fail, outcome.Inconclusive, outcome.Pass} {
+		if v != outcome.Pass || len(s.Plans) <= maxRows {
+			shown = append(shown, slices.DeleteFunc(slices.Clone(s.Plans), func(p outcome.Plan) bool {
+				return p.Verdict() != v
+			})...)
+		}
+	}
+	var p page
+	if shown = shown[:min(len(shown), maxRows)]; len(shown) > 0 {
+		rows := render.NewRows("PLAN", "NAME", "VERDICT", "HOW OFTEN", "FAULTS")
+		for _, plan := range shown {
+			rows.Add(plan.Number, plan.Name, plan.Verdict(), plan.Repeats(), strings.Join(plan.Faults, "; "))
+		}
+		p.table(rows)
+	}
+	for _, plan := range shown[:min(len(shown), maxExplained)] {
+		if plan.Verdict() != outcome.Pass {
+			p.line("plan %d, trial %d: %s", plan.Number, plan.Trial, plan.Reason)
+			p.line("  %s", plan.Command)
+			p.line("")
+		}
+	}
+	p.line("%s of %s from %s: %s",
+		several(s.Trials(), "trial"), several(len(s.Plans), "plan"), s.Checkpoint, counts(s.Tally))
+	if !s.Complete {
+		p.line("Some plans still lack trials.")
+	}
+	p.line("They took %s, and a rewind %s (median).", rounded(s.DurationUS), rounded(s.RewindMedianUS))
+	p.line("Report: %s", filepath.Join(s.Directory, results.PageFile))
+	return p.print(w)
+}
+
+// shrunk is the output of "campaign shrink".
+type shrunk struct{ outcome.Shrunk }
+
+// WriteTable implements render.Document.
+func (s shrunk) WriteTable(w io.Writer) error {
+	var p page
+	p.line("Trial %d had: %s", s.Trial, engine.Faults(s.Before))
+	p.line("After %s, this remains:", several(s.Trials, "trial"))
+	p.line("")
+	for line := range strings.Lines(s.YAML) {
+		p.line("  %s", strings.TrimSuffix(line, "\n"))
+	}
+	p.line("")
+	if len(s.Plan.Faults) == 0 {
+		p.line("Check %q has failed without any fault.", s.Check)
+	}
+	if !s.Minimal {
+		p.line("The budget is spent; the same command continues the search.")
+	}
+	p.line("It has failed in %d of %s. To repeat it:", s.Plan.Failed, several(s.Plan.Trials(), "further trial"))
+	p.line("  %s", s.Plan.Command)
+	return p.print(w)
+}
+
+// bisection is the output of "campaign bisect".
+type bisection struct{ outcome.Bisection }
+
+// WriteTable implements render.Document.
+func (b bisection) WriteTable(w io.Writer) error {
+	var p page
+	rows := render.NewRows("CHECKPOINT", "VERDICT", "HOW OFTEN", "REASON")
+	for _, j := range b.Judged {
+		rows.Add(j.Checkpoint, j.Verdict(), j.Repeats(), j.Reason)
+	}
+	switch p.table(rows); {
+	case b.Good != "" && b.Bad != "":
+		p.line("The checks began to fail between %s and %s.", b.Good, b.Bad)
+	case b.Good != "":
+		p.line("The checks still pass in %s, the newest conclusive checkpoint.", b.Good)
+	case b.Bad != "":
+		p.line("The checks already fail in %s, the oldest conclusive checkpoint.", b.Bad)
+	default:
+		p.line("No checkpoint was conclusive.")
+	}
+	return p.print(w)
+}
+
+// preview is the output of "campaign check".
+type preview struct {
+	Name   string        `json:"name"`
+	Plans  int           `json:"plans"`
+	Trials int           `json:"trials"` // if none fails
+	First  []previewPlan `json:"first_plans"`
+}
+
+type previewPlan struct {
+	Number int      `json:"number"`
+	Name   string   `json:"name"`
+	Faults []string `json:"faults"`
+}
+
+// WriteTable implements render.Document.
+func (v preview) WriteTable(w io.Writer) error {
+	var p page
+	rows := render.NewRows("PLAN", "NAME", "FAULTS")
+	for _, plan := range v.First {
+		rows.Add(plan.Number, plan.Name, strings.Join(plan.Faults, "; "))
+	}
+	p.table(rows)
+	p.line("Campaign %s has %s and at least %s.", v.Name, several(v.Plans, "plan"), several(v.Trials, "trial"))
+	return p.print(w)
+}
+
+// cleaned is the output of "campaign clean".
+type cleaned struct {
+	Directory   string   `json:"directory"`
+	Checkpoints []string `json:"deleted_checkpoints"`
+}
+
+// WriteTable implements render.Document.
+func (c cleaned) WriteTable(w io.Writer) error {
+	var p page
+	p.line("Deleted %s and the results in %s.", several(len(c.Checkpoints), "checkpoint"), c.Directory)
+	return p.print(w)
+}

@@ -1,0 +1,159 @@
+package engine
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/trial"
+	"fermata/cmd/internal/remote"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+const (
+	// busyTime is how long a call waits for another operation on its cluster, such as that of an interrupted command.
+	busyTime = time.Minute
+	// The random parts of the names of a campaign's cluster and of its branches, in characters of 5 bits.
+	clusterLetters, branchLetters = 8, 6
+)
+
+func randomWord(letters int) string { return strings.ToLower(rand.Text()[:letters]) }
+
+var notInName = regexp.MustCompile(`[^a-z0-9]+`)
+
+// NewCluster returns a name for the cluster of a campaign. No other has it, so all clusters that begin with it are the
+// campaign's own.
+func NewCluster(campaign string) string {
+	name := strings.Trim(notInName.ReplaceAllString(strings.ToLower(campaign), "-"), "-")
+	name = strings.TrimRight(name[:min(len(name), 12)], "-")
+	if name == "" || strings.HasPrefix(name, "job") { // such names are for batch jobs
+		name = "campaign"
+	}
+	return name + "-" + randomWord(clusterLetters)
+}
+
+// owns reports whether the campaign with the cluster own has created a cluster.
+func owns(own, cluster string) bool {
+	branch, derived := strings.CutPrefix(cluster, own+"-")
+	return cluster == own || derived && len(branch) == branchLetters && strings.Trim(branch, alphabet) == ""
+}
+
+// alphabet is that of randomWord.
+const alphabet = "abcdefghijklmnopqrstuvwxyz234567"
+
+// patiently repeats a call while its cluster is busy.
+func patiently(ctx context.Context, call func() error) (err error) {
+	begun := time.Now()
+	if ended := wait.Backoff(ctx, 20*time.Millisecond, time.Second, func() (bool, error) {
+		err = call()
+		return fault.ClassOf(err) != fault.Busy || time.Since(begun) > busyTime, nil
+	}); ended != nil {
+		return ctx.Err()
+	}
+	return err
+}
+
+// operate makes a call that has events, and waits for its result.
+func operate[R any](
+	ctx context.Context, call func(context.Context, R, ...grpc.CallOption) (grpc.ServerStreamingClient[api.Event], error),
+	request R,
+) error {
+	return patiently(ctx, func() error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		events, err := call(ctx, request)
+		if err == nil {
+			_, err = remote.Result(events, func(*api.Event) {})
+		}
+		return err
+	})
+}
+
+// remove stops and deletes a cluster, if it exists. Its checkpoints stay.
+func remove(ctx context.Context, op api.OperatorClient, cluster string) error {
+	err := operate(ctx, op.StopCluster, &api.StopClusterRequest{Name: cluster})
+	if err == nil {
+		err = patiently(ctx, func() error {
+			_, err := op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster})
+			return err
+		})
+	}
+	if err == nil || fault.ClassOf(err) == fault.NotFound {
+		return nil
+	}
+	return fmt.Errorf("remove cluster %s: %w", cluster, err)
+}
+
+// removeAll removes the clusters that the campaign with the cluster own has created, apart from one to spare.
+func removeAll(ctx context.Context, op api.OperatorClient, own, spare string) error {
+	all, err := op.ListClusters(ctx, &api.ListClustersRequest{})
+	for _, c := range all.GetClusters() {
+		if owns(own, c.GetName()) && c.GetName() != spare {
+			err = errors.Join(err, remove(ctx, op, c.GetName()))
+		}
+	}
+	return err
+}
+
+// lane runs one trial after the other. It rewinds the cluster of a checkpoint, or gives each trial a new branch. A
+// branch cannot be rewound to a checkpoint of its original, and one of its own would be a later instant.
+type lane struct {
+	trial.Stage        // its Cluster is empty until the lane has started one
+	own         string // the campaign's cluster
+	rewinds     bool
+	spent       bool // the branch may have a checkpoint, and its name cannot be used again
+}
+
+// start brings a cluster into the state of a checkpoint. It does not wait for memory that can arrive later.
+func (l *lane) start(ctx context.Context, checkpoint string) (err error) {
+	const memory = api.MemoryLoading_MEMORY_LOADING_AUTO
+	if l.rewinds {
+		l.Cluster, _, _ = strings.Cut(checkpoint, "@")
+		req := &api.RestartRequest{Cluster: l.Cluster, From: checkpoint, Rollback: true, Memory: memory}
+		return attempt("rewind to "+checkpoint, operate(ctx, l.Operator.Restart, req))
+	}
+	switch {
+	case l.spent:
+		err = remove(ctx, l.Operator, l.Cluster)
+	case l.Cluster != "":
+		err = attempt("stop "+l.Cluster, operate(ctx, l.Operator.StopCluster, &api.StopClusterRequest{Name: l.Cluster}))
+	}
+	if err != nil {
+		return err
+	}
+	if l.spent || l.Cluster == "" {
+		l.Cluster, l.spent = l.own+"-"+randomWord(branchLetters), false
+	}
+	// As after a rewind, the guests draw the same random numbers each time. What is to vary comes from the seed.
+	req := &api.BranchRequest{CheckpointId: checkpoint, Name: l.Cluster, SameRandomness: true, Memory: memory}
+	return attempt("branch "+checkpoint, operate(ctx, l.Operator.Branch, req))
+}
+
+func attempt(what string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", text.Shown(what), err)
+}
+
+// run runs a trial from a checkpoint.
+func (l *lane) run(ctx context.Context, checkpoint string, o trial.Order) (outcome.Trial, error) {
+	begun := time.Now()
+	if err := l.start(ctx, checkpoint); err != nil {
+		return outcome.Trial{}, err
+	}
+	rewind := time.Since(begun)
+	t, err := trial.Run(ctx, l.Stage, o)
+	t.RewindUS, l.spent = uint64(rewind.Microseconds()), o.Keep && t.Verdict == outcome.Fail
+	return t, err
+}

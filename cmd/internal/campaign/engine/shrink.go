@@ -1,0 +1,131 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/search"
+	"fermata/cmd/internal/campaign/trial"
+	"fermata/protocol/fault"
+)
+
+// ErrNotRepeated says that there is nothing to shrink, because the faults of a failed trial do not make it fail again.
+var ErrNotRepeated = errors.New("has not repeated")
+
+var errBudget = errors.New("the budget is spent")
+
+// shrinking judges candidates for a smaller plan. It stores none of its trials.
+type shrinking struct {
+	*Engine
+	lane          *lane
+	order         trial.Order
+	result        outcome.Shrunk
+	tries, budget int
+	innocent      map[string]bool // candidates that have not failed
+}
+
+// Shrink searches for the smallest faults with which the first failed check of a trial fails again. The future does
+// not repeat, so a candidate has so many tries to fail, and the search at most budget trials. The result becomes a
+// new plan with tries trials. An interrupted search continues from the smallest faults that it had found.
+func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int) (outcome.Shrunk, error) {
+	failed := slices.IndexFunc(t.Checks, func(c outcome.Check) bool { return c.Verdict == outcome.Fail })
+	if failed < 0 {
+		return outcome.Shrunk{}, fault.New(fault.Invalid, "trial %d has not failed; its verdict is %s", t.Number, t.Verdict)
+	}
+	if err := e.Prepare(ctx); err != nil {
+		return outcome.Shrunk{}, err
+	}
+	plan := PlanOf(t)
+	lastTrial, lastPlan := e.Results.Last()
+	s := &shrinking{
+		Engine: e, lane: e.lane(), order: trial.Order{Number: lastTrial + 1, Plan: plan, Root: e.Results.Path},
+		result: outcome.Shrunk{Trial: t.Number, Check: t.Checks[failed].Name, Before: plan.Texts()},
+		tries:  tries, budget: budget, innocent: map[string]bool{},
+	}
+	var err error
+	if plan.Faults, err = s.search(ctx); err != nil {
+		return s.result, err
+	}
+	if !s.lane.rewinds {
+		if err := remove(ctx, e.Operator, s.lane.Cluster); err != nil {
+			return s.result, err
+		}
+	}
+	plan.Number, plan.Name = max(lastPlan, e.File.Plans())+1, fmt.Sprintf("trial %d, shrunk", t.Number)
+	if err := e.Repeat(ctx, plan, tries); err != nil {
+		return s.result, err
+	}
+	c, err := e.Results.Summary(e.File, lastTrial)
+	if err != nil {
+		return s.result, err
+	}
+	s.result.Plan, s.result.YAML = c.Plans[0], plan.YAML()
+	s.result.Plan.Command = e.Command(s.result.Plan.Trial)
+	if s.result.Minimal {
+		delete(e.Results.State.Shrinking, t.Number)
+	}
+	return s.result, e.Results.Save()
+}
+
+func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
+	state := &s.Results.State
+	fails := func(faults []scenario.Fault) (bool, error) { return s.fails(ctx, faults) }
+	faults, resumed := state.Shrinking[s.result.Trial]
+	if !resumed {
+		faults = s.order.Plan.Faults
+		repeats, err := fails(faults)
+		if err != nil && !errors.Is(err, errBudget) {
+			return nil, err
+		}
+		if !repeats {
+			return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %d trials",
+				s.result.Trial, ErrNotRepeated, s.result.Trials), "allow more with --tries and --budget")
+		}
+	}
+	faults, err := search.Shrink(faults, func(f scenario.Fault) []scenario.Fault { return f.Simpler(state.Guests) }, fails)
+	if s.result.Minimal = err == nil; errors.Is(err, errBudget) {
+		err = nil
+	}
+	return faults, err
+}
+
+func (s *shrinking) fails(ctx context.Context, faults []scenario.Fault) (bool, error) {
+	state, o := &s.Results.State, s.order
+	o.Plan.Faults = faults
+	key := o.Plan.YAML()
+	for try := 0; try < s.tries && !s.innocent[key]; try++ {
+		if s.result.Trials >= s.budget {
+			return false, errBudget
+		}
+		s.result.Trials++
+		s.Observer.Doing(fmt.Sprintf("try %d, with %s", s.result.Trials, Faults(o.Plan.Texts())))
+		t, err := s.lane.run(ctx, state.Checkpoint, o)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(t.Checks, func(c outcome.Check) bool {
+			return c.Verdict == outcome.Fail && c.Name == s.result.Check
+		}) {
+			if state.Shrinking == nil {
+				state.Shrinking = map[int][]scenario.Fault{}
+			}
+			state.Shrinking[s.result.Trial] = faults
+			return true, s.Results.Save()
+		}
+	}
+	s.innocent[key] = true
+	return false, nil
+}
+
+// Faults joins the texts of faults to one line.
+func Faults(texts []string) string {
+	if len(texts) == 0 {
+		return "no faults"
+	}
+	return strings.Join(texts, "; ")
+}

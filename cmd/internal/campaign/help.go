@@ -1,0 +1,108 @@
+package campaign
+
+const fileHelp = `A campaign runs trials. Each starts from the same checkpoint, runs a load,
+injects the faults of a plan, heals, and checks. Its file is YAML:
+
+  vars: {DB: db}       # $DB is replaced in all values and in the specification
+  spec: cluster.yaml   # or the specification itself; or "checkpoint: sim@7"
+  ready:               # steps, each tried until it passes
+    - run: $DB health
+  setup:               # steps, done once; then the checkpoint is taken
+    - {in: g1, run: $DB fill}
+  probes:              # targets that are looked up when they are used
+    leader: {run: $DB is-leader}
+  load:                # steps, all at once, or "at" a later time
+    - {in: any not leader, at: 1s, run: $DB write $FERMATA_SEED}
+  duration: 5s         # least time before healing; "load": faults end with it
+  plans:
+    - name: stalled leader
+      faults:
+        - {kind: disk-stall, guests: leader, for: 10s}
+        - {kind: kill, when: 'acked \d+', guests: match, for: 1s}
+  draw:                # more plans, drawn from the seed
+    plans: 100
+    faults: 1..3
+    from:
+      - {kind: partition, guests: any, at: 0s..2s, for: 100ms..1s}
+  heal:                # steps, each tried until it passes
+    - run: $DB health
+  checks:              # steps
+    - {name: nothing lost, in: g1, run: $DB audit}
+    - {forbid: 'panic|BUG'}
+  seed: 1
+  repeat: 1            # trials of each plan
+  confirm: 2           # further trials of a plan that has failed
+
+A step does one of these:
+  run      a command in the guests "in" (default all), as "user", through ssh
+  host     a command on this machine, in the file's directory
+  wait     nothing, for a time
+  type, expect, forbid
+           type a line at consoles, wait for a line that matches a regular
+           expression, and fail at one that matches another. They see the lines
+           since the rewind, or since "type".
+It may have a "name" and a "timeout" (1m; before the checkpoint 5m). Exit status
+0 passes, 125 to 127 are inconclusive, and all others fail. A check that runs
+out of time is inconclusive, unless it has "overdue: fail". A load may fail,
+unless it has "check: true". Commands and "type" get $FERMATA_SEED,
+$FERMATA_TRIAL, $FERMATA_CLUSTER and $FERMATA_GUEST. On the host, files in
+$FERMATA_TRIAL_DIR are kept unless the trial passes.
+
+A fault has "kind" and the flags of "fermata inject". Numbers and times may be
+ranges. It begins "at" a time after the trial's beginning, or after a new line
+of a console ("on", default all) has matched "when". "when" waits while the load
+runs or "duration" lasts. A fault with neither key precedes the load.
+
+A target is [any] [not] NAMES. A name is a guest, a probe, "all", or "match",
+the guest that has shown "when". A probe finds the guests in which it passes or,
+on the host, those that it prints.
+
+A trial fails if a check fails. Otherwise it is inconclusive if a fault has not
+hit or a step has not run, and else it passes. The state repeats, but the future
+does not: the same plan may have different verdicts, and reports count them.`
+
+const runHelp = `Run the trials of a campaign. "fermata campaign --help" explains the file.
+
+With "spec", the campaign boots a cluster of its own, without automatic
+checkpoints and recovery, and rewinds it for each trial. With "checkpoint" or
+--branches, each trial is a new branch, which takes longer. --rollback rewinds
+the cluster of "checkpoint" instead, and failed trials add checkpoints to it. In
+the end, the campaign removes its own clusters, but not their checkpoints.
+
+The directory of results gets report.html, junit.xml, campaign.json, and a line
+for each trial in trials.jsonl. A trial that does not pass keeps its consoles
+and a pcapng file of each network in trials/N. One that fails also keeps a
+checkpoint.
+
+Ctrl-C clears the faults and leaves the guests running. The same command then
+runs the trials that are missing. "fermata campaign clean" forgets them all.
+
+The exit status is 20 if a trial has failed, and otherwise 21 if one was
+inconclusive.`
+
+const repeatHelp = `Run the plan of a trial again, from the same checkpoint and with the same seed.
+DIRECTORY has the results, and with them the file as it was. The new trials are
+added to the reports. The output and the exit status concern only them, and are
+like those of "fermata campaign run".`
+
+const shrinkHelp = `Search for fewer, shorter and narrower faults with which a check of a trial
+still fails. DIRECTORY has the results of the campaign.
+
+A failure may not repeat, so each candidate has --tries trials to fail. What
+remains runs that often again, and is added to the reports as a new plan. The
+command prints how often it failed, and its lines for a campaign's file.
+
+After Ctrl-C, or when --budget is spent, the same command continues from the
+smallest faults so far.`
+
+const bisectHelp = `Find the two checkpoints of a cluster between which the checks of a campaign's
+file began to fail. Each checkpoint that the search looks at is started as a
+branch, which gets the file's load, healing and checks, but no faults. The file
+needs only "checks". The cluster itself is not disturbed.
+
+The search assumes that all checkpoints fail after the first that does. If the
+cluster was rolled back, limit it to one line of descent with --from and --to.
+It skips checkpoints that are damaged or inconclusive.
+
+The exit status is 0 if the interval was found, 3 if no checkpoint fails, 20 if
+none passes, and 21 if all are inconclusive.`

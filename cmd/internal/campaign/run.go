@@ -1,0 +1,204 @@
+package campaign
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/campaign/engine"
+	"fermata/cmd/internal/campaign/results"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/verb"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// maxBranches keeps a mistyped number from filling all nodes.
+const maxBranches = 256
+
+// placeFlags say on which clusters trials run.
+type placeFlags struct {
+	branches       int
+	rollback, keep bool
+	confirm        func(context.Context, string) error
+}
+
+func (p *placeFlags) add(c *cobra.Command, o operator, sideBySide bool) {
+	if sideBySide {
+		c.Flags().IntVar(&p.branches, "branches", 0, "run `N` trials side by side, on branches")
+	}
+	c.Flags().BoolVar(&p.rollback, "rollback", false, "rewind the cluster of the file's checkpoint")
+	c.Flags().BoolVar(&p.keep, "keep", false, "leave the campaign's clusters running")
+	p.confirm = o.Asks(c)
+}
+
+// check refuses flags that do not fit the file, and asks before a cluster of the user's is rolled back.
+func (p *placeFlags) check(c *cobra.Command, f *scenario.File) error {
+	if err := within(c, "branches", p.branches, 1, maxBranches); err != nil || !p.rollback {
+		return err
+	}
+	if f.Checkpoint == "" || p.branches > 0 {
+		return app.Usagef(`--rollback needs a file with "checkpoint", and excludes --branches`)
+	}
+	cluster, _, _ := strings.Cut(f.Checkpoint, "@")
+	return p.confirm(c.Context(), "this rolls cluster "+text.Shown(cluster)+" back to checkpoint "+
+		text.Shown(f.Checkpoint)+", and everything that its guests did since is lost")
+}
+
+// trials lets work run trials into dir. It then writes the reports, even after an error. After a success, it also
+// removes the campaign's clusters.
+func (o operator) trials(
+	ctx context.Context, do string, dir *results.Dir, f *scenario.File, p placeFlags, work func(*engine.Engine) error,
+) error {
+	return o.call(ctx, do, f, func(cfg engine.Config) error {
+		err := work(&engine.Engine{
+			Config: cfg, Results: dir, Branches: p.branches, Rollback: p.rollback, Command: o.repeater(dir.Path),
+		})
+		if last, _ := dir.Last(); last > 0 {
+			_, reportErr := dir.Report(f)
+			err = errors.Join(err, reportErr)
+		}
+		if p.keep || ctx.Err() != nil || err != nil && !errors.Is(err, engine.ErrNotRepeated) {
+			return err
+		}
+		cfg.Observer.Doing("removing the campaign's clusters")
+		if leaveErr := engine.Leave(ctx, cfg.Operator, dir.State.Cluster); leaveErr != nil { // the verdicts still count
+			o.Env.Notice("warning: %s", text.Shown(text.OneLine(leaveErr)))
+		}
+		return err
+	})
+}
+
+// runFlags are the flags of "campaign run" and "campaign check" that decide which trials there are.
+type runFlags struct {
+	fileFlags
+	plans, repeat int
+}
+
+func (r *runFlags) add(c *cobra.Command) {
+	r.fileFlags.add(c)
+	c.Flags().IntVar(&r.plans, "plans", 0, "draw `N` plans instead of the file's number")
+	c.Flags().IntVar(&r.repeat, "repeat", 0, "give each plan `N` trials instead")
+}
+
+// load reads a file and its specification, and finds all mistakes that need no coordinator.
+func (r *runFlags) load(c *cobra.Command, o operator, path string) (f *scenario.File, in results.Inputs, err error) {
+	err = cmp.Or(within(c, "plans", r.plans, 0, scenario.MaxPlans), within(c, "repeat", r.repeat, 1, scenario.MaxRepeat))
+	if err != nil {
+		return nil, in, err
+	}
+	if f, err = r.read(c, path); err != nil {
+		return nil, in, err
+	}
+	if f.Repeat = cmp.Or(r.repeat, f.Repeat); c.Flags().Changed("plans") {
+		if f.Draw.Plans = r.plans; r.plans > 0 && !f.Draws() {
+			return nil, in, app.Usagef(`--plans needs a file with "draw"`)
+		}
+	}
+	in = results.Inputs{Source: f.Source, Seed: f.Seed, Drawn: f.Draw.Plans, Repeat: f.Repeat}
+	if err := f.CheckRunnable(); err != nil || !f.HasSpec() {
+		return f, in, err
+	}
+	s, notices, err := f.ReadSpec(o.Env.Getenv)
+	if err != nil {
+		return nil, in, err
+	}
+	for _, notice := range notices {
+		o.Env.Notice("%s", text.Shown(notice))
+	}
+	canonical, err := s.Encode()
+	in.Spec = string(canonical)
+	return f, in, err
+}
+
+func newRunCommand(o operator) *cobra.Command {
+	var flags runFlags
+	var place placeFlags
+	var out string
+	var failFast bool
+	c := &cobra.Command{
+		Use:   "run FILE",
+		Short: "Run the trials of a campaign, or resume them",
+		Long:  runHelp,
+		Example: `  fermata campaign run lease.yaml
+  fermata campaign run lease.yaml --set DB=new --out new.results
+  fermata campaign run register.yaml --plans 500 --branches 4 --fail-fast`,
+		Args: verb.Names("FILE"),
+	}
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
+		ctx, do := c.Context(), "run campaign"
+		f, in, err := flags.load(c, o, args[0])
+		if err != nil {
+			return o.listed("read campaign", err)
+		}
+		if err := place.check(c, f); err != nil {
+			return err
+		}
+		if _, err := o.Remote.Resolve(o.Env.Getenv); err != nil { // before there is a directory
+			return verb.Attempt(do, err)
+		}
+		dir, err := results.Create(cmp.Or(out, scenario.BaseName(args[0])+".results"))
+		if err != nil {
+			return verb.Attempt(do, err)
+		}
+		defer func() { err = errors.Join(err, dir.Close()) }()
+		before, _ := dir.Last()
+		if other := dir.State.Inputs.Difference(in); other != "" && before > 0 {
+			return fault.WithHint(fault.New(fault.Mismatch, "%s has the trials of a campaign with %s", dir.Path, other),
+				"name another directory with --out, or delete them with fermata campaign clean "+text.Command(dir.Path))
+		}
+		o.Env.OnInterrupt("the faults are cleared, the guests keep running, and the same command resumes")
+		if err := o.trials(ctx, do, dir, f, place, func(e *engine.Engine) error {
+			if err := begin(ctx, e, in); err != nil {
+				return err
+			}
+			return e.Run(ctx, failFast)
+		}); err != nil {
+			return err
+		}
+		if after, _ := dir.Last(); after == before {
+			o.Env.Notice("no trial was missing, so these results are from before; fermata campaign clean deletes them")
+		}
+		return o.conclude(dir, f, 0)
+	}
+	flags.add(c)
+	place.add(c, o, true)
+	c.Flags().StringVar(&out, "out", "", "`directory` of results (default NAME.results)")
+	c.Flags().BoolVar(&failFast, "fail-fast", false, "take up no new plan after a failure")
+	return o.Follows(c)
+}
+
+// begin stores what a campaign starts with. A campaign that was started with something else, and has had no trial,
+// makes way.
+func begin(ctx context.Context, e *engine.Engine, in results.Inputs) error {
+	state := &e.Results.State
+	if state.Cluster != "" && state.Inputs.Difference(in) != "" {
+		if _, err := engine.Clean(ctx, e.Operator, state.Cluster); err != nil {
+			return err
+		}
+		state.Cluster = ""
+	}
+	if state.Cluster == "" {
+		*state = results.State{Cluster: engine.NewCluster(e.File.Name), Begun: time.Now().UTC()}
+	}
+	state.Inputs = in
+	return e.Results.Save()
+}
+
+// conclude prints the trials whose numbers are above after, and returns their exit status.
+func (o operator) conclude(dir *results.Dir, f *scenario.File, after int) error {
+	c, err := dir.Summary(f, after)
+	if err != nil {
+		return err
+	}
+	c.Complete = c.Complete || after > 0
+	if err := o.Print(summary{c}); err != nil {
+		return err
+	}
+	return status(c.Verdict())
+}
