@@ -45,6 +45,10 @@ func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out r
 		}
 	case opDurable:
 		f.Durable(r.Cluster, r.Epoch)
+	case opBeginFault:
+		err = f.BeginFault(r.Cluster, r.Since, r.Rule, r.CheckOnly)
+	case opReadFault:
+		out.Fault, err = f.ReadFault(r.Cluster, r.ID, r.End)
 	case opFence:
 		err = s.fencer.Set(r.Orders)
 	case opOrders:

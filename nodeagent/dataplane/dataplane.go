@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fencer"
 )
 
@@ -33,6 +34,9 @@ type Plane interface {
 	Inject(cluster string, nic fabric.PortKey, frames [][]byte) error
 	AttachUplink(cfg fabric.UplinkConfig) error
 	Durable(cluster string, epoch uint64)
+
+	BeginFault(cluster string, since uint64, rule impair.Rule, checkOnly bool) error
+	ReadFault(cluster, id string, end bool) (*impair.Status, error)
 
 	// Fence replaces the orders of the data plane's fencer, and Orders returns them.
 	Fence(orders []fencer.Order) error

@@ -11,8 +11,9 @@
 //     full queues. Then it stops writing. Each frame is now in a queue, in a socket or device, or
 //     unacknowledged at a peer.
 //  3. It writes its state to a file in memory: queued, injected and held frames, colours, gates, markers,
-//     addresses, counters, and the links' sequence numbers and unacknowledged records. The state has a
-//     version and a checksum, and takes at most 2 GiB.
+//     addresses, counters, injected faults, and the links' sequence numbers and unacknowledged records. The
+//     state has a version and a checksum, and takes at most 2 GiB. If the binary does not know faults, they end
+//     first.
 //  4. It executes the binary. The successor inherits the file, the cards, the uplinks and both listeners.
 //  5. The successor restores each cluster before it reads a frame for it. It keeps the fabric's incarnation,
 //     so its peers see only a connection reset.
@@ -39,7 +40,8 @@
 // The data plane dies. The frames in its memory are lost: those in the queues of cards, 4 MiB for each link
 // and direction, and those that an uplink holds. Frames in the sockets to QEMU survive, because QEMU holds
 // both ends of each pair, and the agent hands duplicates to a new data plane (pidfd_getfd(2)). No frame
-// arrives twice: a peer discards its unacknowledged records, because they may have been delivered.
+// arrives twice: a peer discards its unacknowledged records, because they may have been delivered. Injected
+// faults on the wire end, and the frames that they keep are lost.
 //
 // The new process gives the node's guests the epoch of the last round that its member has journaled. No guest
 // can have a newer colour, so an uplink does not release their frames too early (I17 of PROTOCOL.md). The new

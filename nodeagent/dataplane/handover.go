@@ -53,7 +53,8 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 	if err := con.checkPeer(); err != nil {
 		return nil, err
 	}
-	answer, _, err := exchange(asking, con, request{Op: opHandOver, Version: stateVersion, Settings: c.cfg.Settings, Command: c.cfg.Command}, nil)
+	r := request{Op: opHandOver, Version: stateVersion, Settings: c.cfg.Settings, Command: c.cfg.Command, Faults: true}
+	answer, _, err := exchange(asking, con, r, nil)
 	switch {
 	case isGone(err): // perhaps only for a handover that an earlier agent has asked for
 		return c.takeOver(ctx, socket)
@@ -124,6 +125,7 @@ func (s *Server) agree(r request) (frameBytes int64, err error) {
 		return 0, fmt.Errorf("it holds %d bytes of frames, limit %d", s.fabric.Used(), maxState/2)
 	}
 	s.successor = append([]string{path}, r.Command[1:]...)
+	s.passFaults = r.Faults
 	return s.fabric.Used(), nil
 }
 
@@ -141,6 +143,9 @@ func (s *Server) freeze() (_ *state, err error) {
 			return nil, fmt.Errorf("keep the process of guest %s of cluster %s: %w", k.guest, k.cluster, err)
 		}
 		st.Guests = append(st.Guests, guestState{Cluster: k.cluster, Guest: k.guest, PIDFD: pidfd, Output: p.output, OutputBytes: p.outputBytes})
+	}
+	if !s.passFaults {
+		s.fabric.ExpireFaults() // their frames enter the queues, which every successor takes over
 	}
 	st.Fabric, err = s.fabric.Freeze()
 	return st, err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fencer"
 	"fermata/protocol/outside"
 	"fermata/vmm/descriptor"
@@ -80,6 +81,8 @@ const (
 	opChannelState op = "channel-state"
 	opEndCut       op = "end-cut"
 	opTrace        op = "trace"
+	opBeginFault   op = "begin-fault"
+	opReadFault    op = "read-fault"
 )
 
 // request is a request of the agent. Each op uses the fields that correspond to the parameters of
@@ -91,6 +94,7 @@ type request struct {
 	Session  string   `json:"session,omitempty"` // for hello
 	Settings Settings `json:"settings,omitzero"` // for a hello that begins a session, and for hand-over
 	Command  []string `json:"command,omitempty"` // for hand-over: see Config
+	Faults   bool     `json:"faults,omitempty"`  // for hand-over: the successor continues injected faults
 
 	Cluster string           `json:"cluster,omitempty"`
 	Network string           `json:"network,omitempty"`
@@ -112,6 +116,11 @@ type request struct {
 	Orders []fencer.Order `json:"orders,omitempty"` // for fence
 
 	Gateway netip.Addr `json:"gateway,omitzero"` // for attach-uplink
+
+	Rule      impair.Rule `json:"rule,omitzero"`        // for begin-fault
+	CheckOnly bool        `json:"check_only,omitempty"` // for begin-fault
+	ID        string      `json:"id,omitempty"`         // for read-fault
+	End       bool        `json:"end,omitempty"`        // for read-fault
 
 	Files int `json:"files,omitempty"` // number of descriptors sent with the request
 }
@@ -135,6 +144,7 @@ type reply struct {
 	Events   []event              `json:"events,omitempty"`
 	Lost     uint64               `json:"lost,omitempty"`
 	Orders   []fencer.Order       `json:"orders,omitempty"`
+	Fault    *impair.Status       `json:"fault,omitempty"`
 }
 
 // recordedCard names the NIC to which the next Bytes of the reply's frames belong.
@@ -161,7 +171,7 @@ var codes = []struct {
 	{"unknown-cluster", fabric.ErrUnknownCluster}, {"unknown-network", fabric.ErrUnknownNetwork}, {"unknown-nic", fabric.ErrUnknownNIC},
 	{"exists", fabric.ErrExists}, {"closed", fabric.ErrClosed}, {"malformed", fabric.ErrMalformed},
 	{"other-settings", errOtherSettings}, {"other-version", errOtherVersion},
-	{"too-large", errTooLarge}, {"same-build", errSameBuild},
+	{"too-large", errTooLarge}, {"same-build", errSameBuild}, {"fault-refused", impair.ErrRefused},
 }
 
 // wireError is an error as it is sent to the agent. Its codes make errors.Is work there.

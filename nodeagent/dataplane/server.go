@@ -48,15 +48,16 @@ type Server struct {
 	work   sync.WaitGroup // connections, lookRound and the fencer
 	frozen *state         // for the successor; set by Serve when it returns
 
-	mu        sync.Mutex
-	settings  Settings              // guarded by mu; of the fabric
-	fabric    *fabric.Fabric        // guarded by mu; nil before the first agent
-	links     net.Listener          // guarded by mu; the fabric's
-	endFabric func()                // guarded by mu; see runFabric
-	successor []string              // guarded by mu; command to hand over to; nil: none
-	session   *session              // guarded by mu; nil: no agent
-	guests    map[guestKey]*process // guarded by mu
-	needed    time.Time             // guarded by mu; when an agent or a running guest was last seen
+	mu         sync.Mutex
+	settings   Settings              // guarded by mu; of the fabric
+	fabric     *fabric.Fabric        // guarded by mu; nil before the first agent
+	links      net.Listener          // guarded by mu; the fabric's
+	endFabric  func()                // guarded by mu; see runFabric
+	successor  []string              // guarded by mu; command to hand over to; nil: none
+	passFaults bool                  // guarded by mu; the successor continues injected faults
+	session    *session              // guarded by mu; nil: no agent
+	guests     map[guestKey]*process // guarded by mu
+	needed     time.Time             // guarded by mu; when an agent or a running guest was last seen
 }
 
 type guestKey struct{ cluster, guest string }

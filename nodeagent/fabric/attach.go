@@ -82,6 +82,7 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 		Switch:    n.switchFromPort,
 		Detached:  func(p *Port) { c.dropPort(n, p) },
 		Cut:       &c.openCut,
+		Faults:    &c.faults,
 		Limits:    &f.limits,
 		Memory:    &f.memory,
 		Sentinel:  f.sentinel,

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fabric/link"
 	"fermata/nodeagent/fabric/port"
 )
@@ -30,6 +31,7 @@ type cluster struct {
 
 	epoch   atomic.Uint64 // epoch of the last cut that the whole node has passed; changes under mu
 	openCut port.OpenCut  // its Epoch and Patience change under mu
+	faults  impair.Table
 
 	stale, noDomain, lost, doubtful, spoofed atomic.Uint64
 

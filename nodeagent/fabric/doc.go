@@ -119,6 +119,13 @@
 // Drain waits until this has freed the sockets of guests that were held up. Recolour waits
 // until the frames that are still in the socket when the guest is stopped have been switched.
 //
+// # Injected faults
+//
+// BeginFault gives a cluster a rule of package impair, which breaks F1 or F2 on purpose. Rules act
+// at the receiver's port, after the link and before the queue, and only on frames between guests.
+// A frame that a rule keeps is in flight: a cut records it like a queued one, and does not wait for
+// it. Such frames hold up no sender. If there are too many, further ones are dropped.
+//
 // # Restart
 //
 // Call CreateCluster with an epoch above all earlier ones, Attach with Gated, Inject with
@@ -135,6 +142,7 @@
 //	    link.Sender.mu
 //	    Port.mu
 //	      link.Receiver.mu
+//	      impair.Table.mu
 //
 // No lock is held across an operation that can block. The exception is Gate, which waits on
 // the condition variable of Port.mu until the writer has finished.

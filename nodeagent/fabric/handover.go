@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fabric/link"
 	"fermata/nodeagent/fabric/port"
 	"fermata/protocol/outside"
@@ -32,6 +33,7 @@ type clusterState struct {
 	Senders      map[string]link.SenderState // by node
 	Receivers    map[string][]link.Position  // by node
 	Networks     map[string]networkState
+	Faults       impair.State
 
 	Stale, NoDomain, Lost, Doubtful, Spoofed uint64
 }
@@ -75,6 +77,9 @@ func (s *State) FrameData() (all []*[]byte) {
 		for _, n := range byName(c.Networks) {
 			for _, p := range n.Ports {
 				add(p.Queue)
+				for i := range p.Kept { // a build that does not know them gets none; see ExpireFaults
+					all = append(all, &p.Kept[i].Frame.Data)
+				}
 			}
 			if n.Uplink != nil {
 				add(n.Uplink.Queue)
@@ -168,6 +173,7 @@ func (c *cluster) freeze() (s clusterState, err error) {
 			return s, fmt.Errorf("network %s: %w", name, err)
 		}
 	}
+	s.Faults = c.faults.Freeze()
 	return s, nil
 }
 
@@ -223,6 +229,9 @@ func (c *cluster) resume(s clusterState) (err error) {
 	c.spoofed.Store(s.Spoofed)
 	c.bound = s.Bound
 	maps.Copy(c.markers, s.Markers)
+	if err := c.faults.Resume(port.Now(), s.Faults); err != nil {
+		return err
+	}
 	for node, l := range s.Senders {
 		if c.links[node], err = link.ResumeSender(c.linkConfig(node), l); err != nil {
 			return err

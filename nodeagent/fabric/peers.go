@@ -253,6 +253,7 @@ func (c *cluster) TakeFrame(from *link.Receiver, network uint64, fr frame.Frame)
 		c.noDomain.Add(1)
 		return nil
 	}
+	fr.Sender = frame.Source(fr.Data)
 	n.switchFromLink(from, fr, c.done)
 	select {
 	case <-c.done:

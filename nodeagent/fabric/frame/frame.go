@@ -25,6 +25,9 @@ type Frame struct {
 	// Flooded means that this node sends the frame to all stations of its network, because
 	// its destination is a group address or unknown.
 	Flooded bool
+	// Sender is the address of the sender's card, by which faults select frames. For a frame from
+	// another node, it is the source address. It is zero for frames from this node's uplink.
+	Sender MAC
 }
 
 // Check returns ErrMalformed if a frame is too short or too long.

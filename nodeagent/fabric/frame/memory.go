@@ -12,7 +12,7 @@ import "sync/atomic"
 // and by those that a cut drains from sockets, which must not wait.
 //
 // Concurrency: safe for use by several goroutines.
-type Memory struct{ used, limit atomic.Int64 }
+type Memory struct{ used, faults, limit atomic.Int64 }
 
 // Charge adds n bytes to the memory in use. A negative n releases memory.
 func (m *Memory) Charge(n int) { m.used.Add(int64(n)) }
@@ -26,6 +26,13 @@ func (m *Memory) IsTight() bool { return m.used.Load() >= m.limit.Load() }
 // IsHalfUsed reports whether the frames have reached half of the limit. Frames that wait for a
 // checkpoint may not take more, because a checkpoint needs memory to record frames.
 func (m *Memory) IsHalfUsed() bool { return m.used.Load() >= m.limit.Load()/2 }
+
+// ChargeFaults notes that injected faults keep n more of the bytes in use, or fewer if n is negative.
+func (m *Memory) ChargeFaults(n int) { m.faults.Add(int64(n)) }
+
+// HasRoomForFaults reports whether injected faults keep less than a quarter of the limit. They may
+// not take more, because a checkpoint needs as much again to record their frames.
+func (m *Memory) HasRoomForFaults() bool { return m.faults.Load() < m.limit.Load()/4 }
 
 // SetLimit changes the limit. It does not drop frames that already exceed it.
 func (m *Memory) SetLimit(n int64) { m.limit.Store(n) }

@@ -164,6 +164,11 @@ func (p *Port) PassCut(epoch uint64) bool {
 			p.record(fr)
 		}
 	}
+	for _, w := range p.line.Waiting() {
+		if p.judge(w.Frame) == cut.Record {
+			p.record(w.Frame)
+		}
+	}
 	return true
 }
 

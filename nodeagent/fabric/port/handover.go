@@ -1,11 +1,13 @@
 package port
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/vmm/descriptor"
 )
 
@@ -17,7 +19,8 @@ type State struct {
 	Epoch               uint64 // the guest's colour
 	Newest              uint64 // highest epoch of a frame sent to the guest
 	Queue               []frame.Frame
-	Stats               Stats // the counters and the gate
+	Kept                []impair.Waiting // by injected faults
+	Stats               Stats            // the counters and the gate
 }
 
 // StopReading leaves all further frames of the guest in its socket. It does not wait for the frames
@@ -41,15 +44,20 @@ func (p *Port) Freeze() (State, error) {
 	s.Stats.Gated = wasGated
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.Newest, s.Queue = p.newest, p.queue.All()
+	s.Newest, s.Queue, s.Kept = p.newest, p.queue.All(), p.line.Waiting()
+	p.clearLine() // or its frames would move on, and be counted by further rules
 	return s, errors.Join(nearErr, farErr)
 }
 
 // Resume continues where the port of an earlier process was frozen.
 //
-// Preconditions: the port is new and gated, and Config.Ready is not closed yet.
+// Preconditions: the port is new and gated, and Config.Ready is not closed yet. Config.Faults was resumed.
 func (p *Port) Resume(s State) error {
-	if err := frame.Check(s.Queue...); err != nil {
+	err := frame.Check(s.Queue...)
+	for _, w := range s.Kept {
+		err = cmp.Or(err, frame.Check(w.Frame))
+	}
+	if err != nil {
 		return fmt.Errorf("resume nic %s: %w", p.cfg.Key, err)
 	}
 	p.Counters.set(s.Stats)
@@ -60,6 +68,8 @@ func (p *Port) Resume(s State) error {
 		p.queue.PushBack(fr)
 		p.countFlooded(fr, 1)
 	}
+	p.line.Resume(s.Kept)
+	p.applyFaults()
 	p.mu.Unlock()
 	if !s.Stats.Gated {
 		p.Ungate()

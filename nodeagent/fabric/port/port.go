@@ -8,6 +8,7 @@ package port
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/impair"
 )
 
 // Key identifies a NIC within its cluster.
@@ -51,7 +53,8 @@ type Config struct {
 	// Detached is called once, when the port has ended.
 	Detached func(*Port)
 
-	Cut      *OpenCut // the cluster's
+	Cut      *OpenCut      // the cluster's
+	Faults   *impair.Table // the cluster's; nil: there are none
 	Limits   *Limits
 	Memory   *frame.Memory
 	Sentinel Sentinel
@@ -127,6 +130,8 @@ type Port struct {
 	newest    uint64           // guarded by mu; highest epoch of a frame sent to the guest
 	early     early            // guarded by mu
 	channel   channel          // guarded by mu
+	line      *impair.Line     // guarded by mu; frames that injected faults keep
+	alarm     alarm            // guarded by mu
 }
 
 // New makes a port that does not switch frames yet. The caller must call Start or Discard.
@@ -139,6 +144,7 @@ func New(cfg Config) (*Port, error) {
 		cfg: cfg, wire: w, done: make(chan struct{}), readerEnded: make(chan struct{}),
 		queue: frame.NewQueue[frame.Frame](cfg.Memory), early: early{frames: frame.NewQueue[frame.Frame](cfg.Memory)},
 		held: map[heldFlow]int{},
+		line: impair.NewLine(cmp.Or(cfg.Faults, new(impair.Table)), cfg.Memory, cfg.Guest, cfg.Network),
 	}
 	if cfg.Gated {
 		p.phase = gated
@@ -178,7 +184,8 @@ func (p *Port) Detach() error {
 		close(p.done)
 		p.mu.Lock()
 		p.phase = detached
-		p.Counters.Closed.Add(uint64(p.queue.Len() + p.early.frames.Len()))
+		p.Counters.Closed.Add(uint64(p.queue.Len() + p.early.frames.Len() + p.line.Len()))
+		p.clearLine()
 		p.queue.Clear()
 		p.early.frames.Clear()
 		p.flooded = 0
@@ -230,7 +237,7 @@ func (p *Port) read() {
 			case p.cfg.Sentinel.is(data):
 				// A guest that bridges two NICs forwarded it. It has served its purpose.
 			default:
-				frames = append(frames, frame.Frame{Data: bytes.Clone(data), Epoch: epoch})
+				frames = append(frames, frame.Frame{Data: bytes.Clone(data), Epoch: epoch, Sender: p.cfg.MAC})
 			}
 		}
 		p.cfg.Switch(p, frames)

@@ -95,7 +95,8 @@ func (p *Port) miss(fr frame.Frame) {
 	p.Counters.Stalled.Add(1)
 }
 
-// accept sends fr to the guest or lets it wait in a queue.
+// accept sends fr to the guest or lets it wait in a queue. Every frame for the guest comes here,
+// except those that sendRun takes while there is no fault.
 //
 // Preconditions: mu is held.
 func (p *Port) accept(fr frame.Frame) {
@@ -109,15 +110,21 @@ func (p *Port) accept(fr frame.Frame) {
 	if p.phase == gated {
 		p.Counters.Held.Add(1)
 	}
-	switch p.judge(fr) {
-	case cut.Record:
+	verdict := p.judge(fr)
+	if verdict == cut.Record {
 		p.record(fr)
-	case cut.Wait:
-		if p.waitsOn() {
-			p.early.frames.PushBack(fr)
-			p.countFlooded(fr, 1)
+	}
+	if !p.line.Idle() {
+		var single bool
+		if fr, single = p.impair(fr); !single {
 			return
 		}
+		verdict = p.judge(fr)
+	}
+	if verdict == cut.Wait && p.waitsOn() {
+		p.early.frames.PushBack(fr)
+		p.countFlooded(fr, 1)
+		return
 	}
 	// Early frames that no longer have to wait go first, even if the end of the cut or of
 	// the patience has not been handled yet.
@@ -157,7 +164,7 @@ func (p *Port) EnqueueAll(run []frame.Frame, stop <-chan struct{}) {
 func (p *Port) sendRun(run []frame.Frame) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.takesAtOnce(run) {
+	if !p.line.Idle() || !p.takesAtOnce(run) {
 		return false
 	}
 	for _, fr := range run {

@@ -16,7 +16,7 @@ type Stats struct {
 	Injected  uint64 // injected at a restart
 	Spoofed   uint64 // came from the guest with the source address of another NIC; delivered, not learnt
 
-	Waiting      uint64 // frames queued now
+	Waiting      uint64 // frames queued now, or kept by an injected fault
 	WaitingBytes uint64 // memory of the queued frames
 	Gated        bool
 	Stalled      bool // the guest does not take frames
@@ -37,17 +37,21 @@ type Drops struct {
 	// Overtaken counts frames taken back from a guest that ran again meanwhile and had already
 	// taken later ones.
 	Overtaken uint64
+
+	Fault         uint64 // to the guest, by an injected fault that drops frames
+	FaultOverflow uint64 // to the guest, by an injected fault that already kept too many frames
 }
 
 // Total returns the sum over all reasons.
 func (d Drops) Total() uint64 {
-	return d.Runt + d.Giant + d.Stalled + d.Socket + d.Closed + d.Overtaken
+	return d.Runt + d.Giant + d.Stalled + d.Socket + d.Closed + d.Overtaken + d.Fault + d.FaultOverflow
 }
 
 // ByReason returns the counters by the name of the reason.
 func (d Drops) ByReason() map[string]uint64 {
 	return map[string]uint64{
 		"runt": d.Runt, "giant": d.Giant, "stalled": d.Stalled, "socket": d.Socket, "closed": d.Closed, "overtaken": d.Overtaken,
+		"fault": d.Fault, "fault-overflow": d.FaultOverflow,
 	}
 }
 
@@ -55,7 +59,7 @@ func (d Drops) ByReason() map[string]uint64 {
 type Counters struct {
 	Received, Sent, Held, Recorded, Early, Reclaimed, Injected, Spoofed atomic.Uint64
 
-	Runt, Giant, Stalled, Socket, Closed, Overtaken atomic.Uint64
+	Runt, Giant, Stalled, Socket, Closed, Overtaken, Fault, FaultOverflow atomic.Uint64
 }
 
 // set is the inverse of Port.Stats.
@@ -74,6 +78,8 @@ func (c *Counters) set(s Stats) {
 	c.Socket.Store(s.Dropped.Socket)
 	c.Closed.Store(s.Dropped.Closed)
 	c.Overtaken.Store(s.Dropped.Overtaken)
+	c.Fault.Store(s.Dropped.Fault)
+	c.FaultOverflow.Store(s.Dropped.FaultOverflow)
 }
 
 // Stats returns the port's counters.
@@ -96,11 +102,15 @@ func (p *Port) Stats() Stats {
 			Closed:  c.Closed.Load(),
 
 			Overtaken: c.Overtaken.Load(),
+
+			Fault:         c.Fault.Load(),
+			FaultOverflow: c.FaultOverflow.Load(),
 		},
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.Waiting, s.WaitingBytes = uint64(p.queue.Len()+p.early.frames.Len()), uint64(p.waiting())
+	s.Waiting = uint64(p.queue.Len() + p.early.frames.Len() + p.line.Len())
+	s.WaitingBytes = uint64(p.waiting() + p.line.Bytes())
 	s.Gated, s.Stalled = p.phase == gated, p.stalled
 	if !p.early.since.IsZero() {
 		s.EarlyFor = time.Since(p.early.since)
