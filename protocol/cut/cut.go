@@ -16,7 +16,9 @@
 // point, and older otherwise.
 //
 // Only the point matters here. A closed gate delays frames, but does not change what happens
-// to them.
+// to them. The same holds for an injected fault that keeps a frame at its receiver's port. The
+// caller records such a frame when it arrives or at the receiver's point, never when the fault
+// lets it go. It may then still have to wait.
 //
 // In all functions, open is the epoch of the open cut, or 0 if no cut is open. With 0, every
 // guest has passed the cut and every frame is newer, so all frames are delivered.

@@ -21,7 +21,7 @@ func TestExplorer_EveryCutIsConsistent(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("%d states: %+v", len(x.seen), x.report)
-	if r := x.report; r.cuts == 0 || r.early == 0 || r.inCut == 0 || r.refused == 0 {
+	if r := x.report; r.cuts == 0 || r.early == 0 || r.inCut == 0 || r.refused == 0 || r.kept == 0 {
 		t.Errorf("%+v: if one of these never happens, the test proves nothing", r)
 	}
 }
@@ -32,6 +32,9 @@ var (
 	nodeOf = [3]int{0, 0, 1}
 	frames = [5]struct{ from, to int }{{0, 2}, {0, 1}, {1, 2}, {2, 0}, {2, 1}} // each guest sends its frames in this order
 )
+
+// struck is the guest whose frames an injected fault keeps. It lets them go at any time, or never.
+const struck = 0
 
 // epoch is the epoch of the open cut. All guests begin in the previous epoch.
 const epoch = 2
@@ -88,6 +91,7 @@ type guest struct {
 	stage    stage
 	sent     uint8 // frames sent so far; bit i stands for frames[i]
 	sentCut  uint8 // value of sent at the guest's point
+	kept     queue // frames that an injected fault keeps
 	waiting  queue // frames at the guest's port
 	received queue // frames received before the point, which are in the image
 	recorded queue // frames recorded as channel state
@@ -145,7 +149,11 @@ func (s *state) enqueue(f frame) {
 	if !s.ended[nodeOf[to]] {
 		s.guests[to].record(f)
 	}
-	s.guests[to].waiting.push(f)
+	if to == struck {
+		s.guests[to].kept.push(f)
+	} else {
+		s.guests[to].waiting.push(f)
+	}
 }
 
 // step is a step of guest or node i. If take is possible in the present state, it changes the
@@ -195,6 +203,14 @@ var guestSteps = []step{
 		g.receive(next)
 		return true
 	}},
+	{"a fault lets a frame for guest %d go", func(s *state, i int) bool {
+		g := &s.guests[i]
+		if g.kept.n == 0 {
+			return false
+		}
+		g.waiting.push(g.kept.remove(0))
+		return true
+	}},
 	{"guest %d enters the next stage of its cut", func(s *state, i int) bool {
 		g := &s.guests[i]
 		if g.stage == after {
@@ -203,7 +219,7 @@ var guestSteps = []step{
 		g.stage++
 		if g.stage == pointed {
 			g.sentCut = g.sent
-			for _, f := range g.waiting.all() {
+			for _, f := range slices.Concat(g.waiting.all(), g.kept.all()) {
 				g.record(f)
 			}
 		}
@@ -269,6 +285,7 @@ type report struct {
 	cuts    int // final states: all guests have passed their points, and all records are complete
 	early   int // states in which a frame waits for its receiver's point
 	inCut   int // final states with recorded frames
+	kept    int // final states in which a fault still keeps a frame
 	refused int // states in which a guest can no longer be cut
 }
 
@@ -348,6 +365,9 @@ func (x *explorer) check(s *state) error {
 				return x.wrong("at its point, guest %d had sent frames %v to guest %d, but the checkpoint has %v", src, due, dst, got)
 			}
 		}
+	}
+	if s.guests[struck].kept.n > 0 {
+		x.report.kept++
 	}
 	if recorded {
 		x.report.inCut++
