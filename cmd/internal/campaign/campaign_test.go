@@ -219,6 +219,8 @@ func TestShrink_FindsTheFaultThatMatters(t *testing.T) {
 	r := newRig(t)
 	// The bug needs a reset of b and a pause of at least 30 ms, and even then shows only every other time.
 	file := r.file(boots + `confirm: 0
+duration: load
+load: [{wait: 1ms}]
 checks:
   - name: bug
     host: |

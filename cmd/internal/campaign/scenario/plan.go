@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// MaxPlans limits the drawn plans of a campaign, and MaxRepeat the trials of a plan.
-	MaxPlans, MaxRepeat = 1_000_000, 1_000_000
+	// MaxPlans limits the drawn plans of a campaign.
+	MaxPlans = 1_000_000
+	// MaxRepeat limits the trials of a plan.
+	MaxRepeat = 1_000_000
 
 	maxListed = 1000 // plans
 	redraws   = 20   // of a fault that does not fit

@@ -110,11 +110,10 @@ func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if err := cmd.Start(); err != nil {
-		return unknown("%v", err)
+	err := cmd.Run()
+	if cmd.Process != nil {
+		_ = cmd.Cancel() // mostly, the group is empty
 	}
-	err := cmd.Wait()
-	_ = cmd.Cancel() // mostly, the group is empty
 	switch state := cmd.ProcessState; {
 	case state != nil && state.Exited():
 		return exited(state.ExitCode(), output)

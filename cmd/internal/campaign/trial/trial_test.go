@@ -1,6 +1,7 @@
 package trial_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,8 +70,8 @@ func TestPhases_ComeInOrder(t *testing.T) {
 	if flip.AtUS < 30_000 || flip.Hits != 1 || pause.ForUS != 50_000 || check.AtUS < pause.AtUS+pause.ForUS {
 		t.Errorf("faults %+v, check %+v", got.Faults, check)
 	}
-	if first, last := got.Timeline[0], got.Timeline[len(got.Timeline)-1]; len(got.Timeline) != 6 ||
-		first.Text != "reset guests=a" || last.Verdict != pass {
+	byTime := func(a, b outcome.Event) int { return cmp.Compare(a.AtUS, b.AtUS) }
+	if len(got.Timeline) != 6 || !slices.IsSortedFunc(got.Timeline, byTime) || got.Timeline[5].Verdict != pass {
 		t.Errorf("timeline %+v", got.Timeline)
 	}
 }
