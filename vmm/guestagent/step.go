@@ -1,0 +1,19 @@
+package guestagent
+
+import (
+	"context"
+	"time"
+)
+
+// StepClock adds step to the guest's real-time clock. Its monotonic clock does not jump.
+func (a Agent) StepClock(ctx context.Context, step time.Duration) error {
+	return a.talk(ctx, func(c *client) error {
+		var now int64 // nanoseconds since 1970
+		asked := time.Now()
+		if err := c.call("guest-get-time", struct{}{}, &now); err != nil {
+			return err
+		}
+		// The next request reaches the guest about one round trip after it has read its clock.
+		return c.call("guest-set-time", map[string]int64{"time": now + int64(time.Since(asked)+step)}, nil)
+	})
+}
