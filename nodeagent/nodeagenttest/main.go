@@ -13,16 +13,17 @@ import (
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/gateway"
+	"fermata/nodeagent/sentry"
 	"fermata/nodeagent/watchdog"
 	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
 )
 
 // Main runs the tests of a package; call it from TestMain. With the argument "watchdog",
-// "data-plane", "gateway" or "disk-filler", the test binary runs as that process of an agent instead.
+// "data-plane", "gateway", "disk-filler" or "sentry", the test binary runs as that process of an agent instead.
 func Main(m *testing.M) {
 	mains := map[string]func(context.Context, string) error{
-		"data-plane": dataplane.Main, filler.Verb: filler.Main, gateway.Verb: gateway.Main,
+		"data-plane": dataplane.Main, filler.Verb: filler.Main, gateway.Verb: gateway.Main, sentry.Verb: sentry.Main,
 	}
 	if len(os.Args) == 3 && mains[os.Args[1]] != nil {
 		if err := mains[os.Args[1]](context.Background(), os.Args[2]); err != nil {

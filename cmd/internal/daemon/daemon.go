@@ -26,6 +26,7 @@ func Commands(env *app.Env) []*cobra.Command {
 		outlivesAgent(newDataPlaneCommand()),
 		outlivesAgent(newFillerCommand()),
 		outlivesAgent(newGatewayCommand()),
+		outlivesAgent(newSentryCommand(env)),
 	}
 }
 
