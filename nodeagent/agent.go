@@ -26,6 +26,7 @@ import (
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/injector"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/lifecycle"
@@ -65,6 +66,7 @@ type Agent struct {
 	wire    *wire.Wire
 	lazy    *lazydisk.Disks
 	rounds  *member.Node
+	faults  *injector.Injector
 	keeper  *lifecycle.Keeper
 }
 
@@ -128,11 +130,12 @@ func (a *Agent) assemble(p parts) {
 	if err := yama.Check(); err != nil {
 		a.log.Error("no checkpoint will work on this node", "error", err)
 	}
+	a.faults = injector.New(injector.Config{Host: a.host, Wire: a.wire, Lazy: a.lazy})
 	a.keeper = lifecycle.New(lifecycle.Config{
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Bases: basecache.New(filepath.Join(a.cfg.StateDir, "images"), a.host.GuestsDir(), a.log), Lazy: a.lazy,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail, Jobs: a.cfg.Jobs, JobBridges: a.cfg.JobBridges,
-		AnonymousRAM: a.cfg.GuestMemory.Anonymous(p.qemu, a.cfg.MemoryDir),
+		AnonymousRAM: a.cfg.GuestMemory.Anonymous(p.qemu, a.cfg.MemoryDir), Faults: a.faults,
 	})
 }
 

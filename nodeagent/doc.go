@@ -5,6 +5,7 @@
 // imports only packages further down the list:
 //
 //	lifecycle   creates, restores, releases and destroys guests
+//	injector    breaks guests on purpose, and repairs them in time
 //	member      takes part in checkpoint rounds
 //	lazydisk    looks after disks that are still being copied
 //	wire        connects guests to each other and to the outside world
@@ -31,10 +32,11 @@
 //	account     looks up users
 //	cgroup      moves processes into control groups
 //
-// Four packages run as processes of their own, and contain the agent's client:
+// Five packages run as processes of their own, and contain the agent's client:
 //
 //	dataplane   runs the fabric, and outlives the agent
 //	filler      serves lazy files to QEMU, and outlives the agent
 //	gateway     gives a network DHCP, DNS, logins and NAT, and outlives the agent
+//	sentry      undoes an injected fault if the agent dies or hangs
 //	watchdog    resumes paused guests if the agent dies or hangs
 package nodeagent

@@ -60,6 +60,14 @@ func (s *nodeServer) TraceFrames(req *api.TraceRequest, stream grpc.ServerStream
 	return s.agent.TraceFrames(stream.Context(), req, stream.Send)
 }
 
+func (s *nodeServer) BeginFault(ctx context.Context, req *api.BeginFaultRequest) (*api.FaultState, error) {
+	return s.agent.faults.Begin(ctx, req)
+}
+
+func (s *nodeServer) ReadFaults(ctx context.Context, req *api.ReadFaultsRequest) (*api.ReadFaultsReply, error) {
+	return s.agent.faults.Read(ctx, req)
+}
+
 func (s *nodeServer) PrepareRound(ctx context.Context, req *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
 	return s.agent.PrepareRound(ctx, req)
 }

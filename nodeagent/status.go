@@ -51,6 +51,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 			if err := g.Hooks.Problem(); err != nil {
 				s.Reason = strings.TrimPrefix(s.Reason+"; "+text.OneLine(err), "; ")
 			}
+			if marks := g.Marks(); marks.Reason != "" {
+				s.Reason, s.Held = strings.TrimPrefix(s.Reason+"; "+marks.Reason, "; "), marks.Holds
+			}
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)
 			wg.Go(func() { a.askMachine(ctx, c, g, s) })

@@ -2,7 +2,7 @@
 // guest and which coordinator the agent obeys. It notices guests that end by themselves or stall,
 // and serves the port on which programs in a guest exclude memory from checkpoints.
 //
-// Lock order (outermost first): the turn of a Cluster (TakeTurn), Host.mu, Cluster.mu. The locks
+// Lock order (outermost first): the turn of a Cluster, that of a Guest, Host.mu, Cluster.mu. The mutexes
 // are never held across a call that can block, with one exception: journal records are written
 // under Cluster.mu, so that the journal and the state that others see change in the same order.
 // Neither the owner of a round nor its worker takes Cluster.mu while guests are paused.
@@ -46,6 +46,8 @@ type Guest struct {
 	// Others may set these at any time:
 	Arrived atomic.Pointer[api.MemoryArrival] // nil unless memory was restored lazily, and has arrived
 	Image   atomic.Pointer[api.GuestImage]    // the last one that was made of the machine, or restored into it
+
+	struck struck // see Marks and TakeTurn
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

@@ -27,6 +27,7 @@ type Machine interface {
 	vmm.DiskWatcher
 	vmm.DiskFlusher
 	vmm.DiskSnapshotter
+	Breakable
 
 	// Fingerprint returns the properties that a machine must have to restore this guest.
 	Fingerprint(ctx context.Context) (qemu.Fingerprint, error)

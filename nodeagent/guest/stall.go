@@ -248,14 +248,19 @@ func (h *Host) StallFault(ctx context.Context, c *Cluster, g *Guest) error {
 	return h.diskStall(ctx, c, g).refusal(g, h.Node)
 }
 
-// RefuseStopped returns the error for a checkpoint of a guest that does not run, or nil if it runs.
+// RefuseStopped returns the error for a checkpoint of a guest that does not run, or nil if it runs or
+// an injected fault holds it.
 func (h *Host) RefuseStopped(ctx context.Context, c *Cluster, g *Guest) error {
+	if err := g.TakeTurn(ctx); err != nil {
+		return err
+	}
+	defer g.EndTurn()
 	switch status, s, err := h.askStall(ctx, c, g); {
 	case err != nil:
 		return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
 	case s != nil:
 		return s.refusal(g, h.Node)
-	case status != vmm.StatusRunning:
+	case status != vmm.StatusRunning && !(status == vmm.StatusPaused && g.Held()):
 		return fault.New(fault.Invalid, "guest %s on node %s is %s; only running guests can be checkpointed", g.Spec.Name, h.Node, status)
 	}
 	return nil

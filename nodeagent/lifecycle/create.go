@@ -270,6 +270,7 @@ func (k *Keeper) beginIncarnation(ctx context.Context, c *guest.Cluster, req *ap
 	if err != nil {
 		return err
 	}
+	k.Faults.End(ctx, c, nil) // of guests that have all been lost
 	err = c.Update(func(rec *journal.Cluster) {
 		rec.Epoch, rec.Released, rec.Fencing = req.Epoch, false, policy
 		rec.Peers, rec.Cards = map[string]string{}, map[string][]journal.Card{}

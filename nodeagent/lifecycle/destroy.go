@@ -41,6 +41,7 @@ func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) err
 		return err
 	}
 	c.Reset()
+	k.Faults.End(ctx, c, nil)
 	defer k.Wire.TryFence()
 	var errs []error
 	for _, g := range c.All() {

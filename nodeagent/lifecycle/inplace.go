@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 
@@ -79,7 +80,8 @@ func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSp
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
-	if status, err := g.Machine.Status(ctx); err != nil || status != vmm.StatusRunning {
+	status, err := g.Machine.Status(ctx)
+	if err != nil || status != vmm.StatusRunning && !(status == vmm.StatusPaused && g.Held()) {
 		return errors.Join(errors.New("it does not run"), err)
 	}
 	is, err := g.Machine.Fingerprint(ctx)
@@ -213,9 +215,13 @@ func (k *Keeper) retire(
 	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest, source rewind.Source,
 ) (kept []*keptGuest, reasons []error, err error) {
 	tracked := k.Rounds.Reclaim(ctx, c)
+	spoilt := k.Faults.End(ctx, c, slices.Collect(maps.Keys(tracked)))
 	known := map[string]candidate{}
 	for name, r := range tracked {
 		known[name] = know(c, name, r)
+	}
+	for name, err := range spoilt {
+		known[name] = candidate{err: err}
 	}
 	kept, reasons = k.surveyAll(ctx, c, req, source, known)
 	ended := c.EndRounds(ctx)
@@ -260,6 +266,11 @@ func (k *Keeper) setAside(ctx context.Context, c *guest.Cluster, g *guest.Guest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)
 	defer cancel()
+	if g.Held() { // by a fault; its QEMU has read such a frame
+		if err := g.Machine.Continue(ctx); err != nil {
+			return err
+		}
+	}
 	return g.Machine.Stop(ctx)
 }
 

@@ -11,6 +11,7 @@ import (
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/injector"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/member"
 	"fermata/nodeagent/rewind"
@@ -29,8 +30,9 @@ type Config struct {
 	Images  *hostfile.Images
 	Bases   *basecache.Cache
 	Lazy    *lazydisk.Disks
-	Binary  string     // path of the QEMU binary
-	QEMU    probe.Info // what that binary supports
+	Faults  *injector.Injector // default: one that nobody else uses
+	Binary  string             // path of the QEMU binary
+	QEMU    probe.Info         // what that binary supports
 	Jail    Jail
 
 	AnonymousRAM bool // see qemu.Config
@@ -56,6 +58,9 @@ type Keeper struct {
 
 // New returns the Keeper of a node.
 func New(cfg Config) *Keeper {
+	if cfg.Faults == nil {
+		cfg.Faults = injector.New(injector.Config{Host: cfg.Host, Wire: cfg.Wire, Lazy: cfg.Lazy})
+	}
 	return &Keeper{Config: cfg, unidentified: make(chan *guest.Guest, MaxGuests)}
 }
 
@@ -71,6 +76,7 @@ func (k *Keeper) Leave(ctx context.Context, c *guest.Cluster, destroy bool) erro
 	if destroy {
 		return k.destroy(ctx, c, err)
 	}
+	k.Faults.Leave(ctx, c)
 	return errors.Join(err, detach(c))
 }
 

@@ -48,6 +48,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 		return err
 	}
 	k.Host.Load(clusters)
+	defer k.Faults.Load().End()
 	if err := k.Wire.ForgetUnknown(clusters, guests); err != nil {
 		return err
 	}
@@ -78,6 +79,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
+	k.Faults.Recover(ctx)
 	k.Wire.TryFence()
 	for _, c := range k.Host.Clusters() {
 		if err := k.Wire.LeaveCluster(c); err != nil {

@@ -126,7 +126,16 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 	var wg sync.WaitGroup
 	for i, g := range guests {
 		wg.Go(func() {
-			resume := func(ctx context.Context) error { return k.Host.Continue(ctx, g) }
+			resume := func(ctx context.Context) error {
+				if err := g.TakeTurn(ctx); err != nil {
+					return err
+				}
+				defer g.EndTurn()
+				if g.Held() { // by a fault of an earlier agent
+					return nil
+				}
+				return k.Host.Continue(ctx, g)
+			}
 			if errs[i] = k.Lazy.UnlessDamaged(ctx, g, resume); errs[i] != nil {
 				return
 			}

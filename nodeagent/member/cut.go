@@ -24,6 +24,9 @@ func (s preparedSession) gateAndDrain(ctx context.Context) (next drainedSession,
 	if err := s.each(ctx, "flush disks", s.askDisks); err != nil {
 		return next, err
 	}
+	if err := s.each(ctx, "wait for faults", keepFaultsOff); err != nil {
+		return next, err
+	}
 	if err := s.each(ctx, "gate", s.gate); err != nil {
 		return next, err
 	}
@@ -73,6 +76,9 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 		}
 	}()
 	if err := s.rearm(ctx, g); err != nil { // does most of the work while the ingress is still open
+		return err
+	}
+	if err := keepFaultsOff(ctx, g); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, s.budget, fault.New(fault.Deadline, "pause budget of %s is used up", s.budget))
@@ -175,7 +181,7 @@ func (s *session) drain(ctx context.Context, g *guestCut) error {
 // drainWithin drains the NICs of a guest, and returns how many of them have not drained within
 // budget. It may be called again for the same guest.
 func (s *session) drainWithin(ctx context.Context, g *guestCut, budget time.Duration) (undrained uint32, err error) {
-	if len(g.NICs) == 0 {
+	if len(g.NICs) == 0 || g.struck {
 		return 0, nil
 	}
 	g.times.begin(stepDrain)
@@ -200,12 +206,7 @@ func (s *session) drained(ctx context.Context, g *guestCut, undrained uint32, er
 // front of those held for it. Frames that it has sent are read and forwarded. After that, the guest
 // has passed the cut.
 func (s *session) stop(ctx context.Context, g *guestCut) error {
-	conn, err := g.Machine.WatchdogConnection(ctx)
-	if err != nil {
-		return err
-	}
-	g.held = time.Now() // before Hold, which starts the watchdog's timer
-	if err := s.node.Watchdog.Hold(g.Machine.State().WatchdogPath, conn, s.budget+watchdogSlack); err != nil {
+	if err := s.guard(ctx, g); err != nil {
 		return err
 	}
 	g.phase = stopped

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
@@ -12,7 +13,12 @@ import (
 const hookGrace = 2 * time.Second
 
 // quiesce runs the hooks that precede a guest's cut.
-func quiesce(ctx context.Context, g *guestCut) error { return g.notQuiesced(g.Hooks.Before(ctx)) }
+func quiesce(ctx context.Context, g *guestCut) error {
+	if marks := g.Marks(); marks.Holds && g.Spec.GetHooks() != nil {
+		return g.notQuiesced(fault.New(fault.Invalid, "its hooks cannot run during the %s", marks.Reason))
+	}
+	return g.notQuiesced(g.Hooks.Before(ctx))
+}
 
 // notQuiesced applies the guest's policy to a reason why it is not quiesced at its cut. err may be nil.
 func (g *guestCut) notQuiesced(err error) error {

@@ -67,6 +67,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.between = stepChannels
 	}
 	w.session = s
+	s.hurry(r.cluster.Guests())
 	for _, g := range r.cluster.Guests() {
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err

@@ -47,14 +47,20 @@ func (s *session) resume(ctx context.Context) error {
 	}
 	wg.Wait()
 	s.endCut()
+	s.haste.End()
 	return errors.Join(errs...)
 }
 
 func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
+	if g.phase == runs { // a fault may have closed its ingress since
+		g.admitFaults()
+		g.Hooks.After()
+		return nil
+	}
 	stood := g.phase == stopped
 	if stood {
 		g.times.begin(stepContinue)
-		switch err := s.node.Host.Continue(ctx, g.Guest); {
+		switch err := s.endPause(ctx, g); {
 		case errors.Is(err, vmm.ErrGone):
 			// Its saved state is still valid.
 			s.node.Host.Log.Warn("guest ended while it was paused", "cluster", s.cluster.Name, "guest", g.Spec.Name, "error", err)
@@ -70,6 +76,7 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 	if err == nil {
 		g.phase = runs
 	}
+	defer g.admitFaults() // last, because the watchdog must not resume a guest that a fault has stopped
 	defer g.Hooks.After()
 	if stood {
 		g.times.begin(stepEnd)

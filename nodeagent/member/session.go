@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/sentry"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -42,6 +43,8 @@ type session struct {
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
+	haste *sentry.Haste // from prepare until the guests are resumed
+
 	forecast *forecast // of the pauses; nil until prepare has chosen the volumes
 
 	finished []*guestCut // guests that have powered off; only persist deals with them
@@ -59,6 +62,9 @@ type guestCut struct {
 	phase guestPhase
 	times timeline
 	held  time.Time // since when the watchdog watches it, at the earliest
+
+	hasTurn bool // the session has the guest's turn
+	struck  bool // a fault held the guest when the session took that turn
 
 	memory hashedMemory
 
@@ -123,8 +129,12 @@ func (s *session) standing() bool {
 // idempotent.
 func (s *session) discard() error {
 	s.endCut()
+	s.haste.End()
 	var errs []error
 	for _, g := range s.guests {
+		if g.phase != stopped {
+			g.admitFaults()
+		}
 		g.Hooks.After() // in case the round has ended before the cut
 		g.Machine.ForgetPause()
 		for _, v := range g.volumes {

@@ -1,0 +1,65 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/sentry"
+	"fermata/vmm"
+)
+
+// A guest that an injected fault keeps stopped is cut like any other, but takes no frames and is not resumed. The image
+// does not say that it was stopped.
+
+// hurry lets guests that a fault slows down run at full speed until they have been cut.
+func (s *session) hurry(guests []*guest.Guest) {
+	var dirs []string
+	for _, g := range guests {
+		dirs = append(dirs, g.Dir)
+	}
+	s.haste = sentry.Hurry(dirs...)
+}
+
+// keepFaultsOff keeps the faults of a guest from beginning and ending until admitFaults.
+func keepFaultsOff(ctx context.Context, g *guestCut) error {
+	if err := g.TakeTurn(ctx); err != nil {
+		return err
+	}
+	g.hasTurn, g.struck = true, g.Held()
+	return nil
+}
+
+// admitFaults is idempotent.
+func (g *guestCut) admitFaults() {
+	if g.hasTurn {
+		g.hasTurn = false
+		g.EndTurn()
+	}
+}
+
+// guard makes the watchdog resume a guest if the agent cannot, unless a fault holds it.
+func (s *session) guard(ctx context.Context, g *guestCut) error {
+	conn, err := g.Machine.WatchdogConnection(ctx)
+	if err != nil {
+		return err
+	}
+	g.held = time.Now() // before Hold, which starts the watchdog's timer
+	if g.struck {       // it is not adopted, so conn is nil
+		return nil
+	}
+	return s.node.Watchdog.Hold(g.Machine.State().WatchdogPath, conn, s.budget+watchdogSlack)
+}
+
+// endPause resumes a guest, unless a fault holds it. Its errors are those of vmm.Machine.Continue.
+func (s *session) endPause(ctx context.Context, g *guestCut) error {
+	if !g.struck {
+		return s.node.Host.Continue(ctx, g.Guest)
+	}
+	// Its sentry resumes it if the cut has outlasted the fault by far.
+	if status, err := g.Machine.Status(ctx); err != nil || status == vmm.StatusRunning {
+		return errors.Join(vmm.ErrRan, err)
+	}
+	return nil
+}
