@@ -11,7 +11,8 @@ import (
 const smallPack = 128 << 10
 
 // waitingWrites is how many full buffers may wait for the storage, so that it has work while the processors are busy.
-const waitingWrites = 3
+// The workers also need that room while the storage syncs an earlier pack.
+const waitingWrites = 15
 
 // spool writes a file in the background, in whole vfs.Buffers, which suit direct I/O. Only the end of the file is
 // written otherwise. So the trailer, which every reader needs first, stays in the page cache.
