@@ -141,10 +141,10 @@ var tables = map[string]table{
 		{"last cut, ms", spread("last_cut_ms")},
 		{"skew, ms", spread("skew_ms")},
 		{"commit, ms", spread("commit_ms")},
-		{"processor ms per node", median("cpu_ms")},
-		{"heartbeats, % of a processor", median("idle_cpu_percent")},
+		{"CPU ms per node", median("cpu_ms")},
+		{"heartbeats, % CPU", median("idle_cpu_percent")},
 		{"memory, MiB", median("peak_mib")},
-		{"re-registration, s", median("registered_s")},
+		{"rejoin, s", median("registered_s")},
 	}},
 	"scalejobs": {result: "scalejobs", command: "scale -jobs 30,300", by: []string{"jobs"}, columns: []column{
 		{"jobs", label("jobs")},
