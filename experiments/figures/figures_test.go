@@ -92,7 +92,7 @@ func TestFill_RefusesWhatItCannotFill(t *testing.T) {
 	kept := measured(t, "recovery", result.Machine{}, `[{"lease_s": 10, "renamed_s": 1, "answered_s": 1}]`)
 	for name, want := range map[string]string{
 		"recovery":  `nothing for the column "noticed, s"`,
-		"headlines": "pause.json has no figure",
+		"headlines": "floor.json has no figure",
 		"typo":      "no such table",
 	} {
 		_, err := fill("<!--"+name+"-->\n<!--end-->\n", kept)

@@ -15,26 +15,21 @@ func headlines(kept results) (string, error) {
 		}
 		return text
 	}
-	const live, restarts = "method=fermata-live-first;", "arm=checkpoints and restarts"
-	pause := median("pause_ms")
-	text := fmt.Sprintf(`- A checkpoint pauses one guest of 512 MiB for %s ms, and one of 4 GiB for %s ms. QEMU's own
-  background snapshot pauses the larger one for %s ms.
-- Eight busy guests that share those processors pause for %s ms each.
+	const writer, restarts = "order=sequential;vcpus=1;method=", "arm=checkpoints and restarts"
+	pause, lost, took := median("pause_ms"), median("lost_ms"), median("values")
+	return fmt.Sprintf(`- A checkpoint pauses one guest for %s ms, and eight on those processors for %s ms each.
+- A guest that rewrites 512 MiB at full speed loses %s ms of work to a checkpoint, %s ms with a copy in the pause, and
+  %s ms to QEMU's background snapshot.
+- A guest of 4 GiB answers %s ms after the command to restart it. QEMU's mapped-ram needs %s ms.
 - In %s checkpoints and %s restarts, %s of %s datagrams were lost, duplicated or reordered.
 - After a node dies, four guests answer again in %s s, with the default lease of 10 s.
 `,
-		figure("pause", live+small, pause), figure("pause", live+large, pause),
-		figure("pause", "method=background-snapshot;"+large, pause),
-		figure("cut", "nodes=2;guests=8;cut=coloured;slow_node=false", pause),
+		figure("floor", "case=one guest", pause), figure("floor", "case=8 guests", pause),
+		figure("lostwork", writer+"auto", lost), figure("lostwork", writer+"stop", lost),
+		figure("lostwork", writer+"background-snapshot", lost),
+		figure("restart", "arm=restart --lazy;memory_mib=4096", took),
+		figure("restart", "arm=mapped-ram;memory_mib=4096", took),
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),
 		figure("loss", restarts, sum("lost", "doubled", "reordered")), figure("loss", restarts, sum("sent")),
-		figure("recovery", "lease_s=10", median("answered_s")))
-	if _, measured := kept["lostwork"]; measured {
-		const writer = "order=sequential;vcpus=1;method="
-		lost := median("lost_ms")
-		text = fmt.Sprintf(`- A guest that rewrites 512 MiB sequentially at full speed loses %s ms of work to a
-  checkpoint, and %s ms to QEMU's background snapshot.
-`, figure("lostwork", writer+"auto", lost), figure("lostwork", writer+"background-snapshot", lost)) + text
-	}
-	return text, errors.Join(errs...)
+		figure("recovery", "lease_s=10", median("answered_s"))), errors.Join(errs...)
 }

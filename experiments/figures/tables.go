@@ -49,12 +49,6 @@ var tables = map[string]table{
 		{"longest stall, ms", only("paced=true", largest("longest_stall_ms"))},
 		{"unpaced", only("paced=false", largest("longest_stall_ms"))},
 	}},
-	"disk-turns": {result: "disk-turns", command: "disk -turns 20", where: "disks=1|2|4", by: []string{"disks"},
-		columns: []column{
-			{"disks", label("disks")},
-			{"empty", only("written_mib=0", spread("pause_ms"))},
-			{"4 GiB written", only("written_mib=4096", spread("pause_ms"))},
-		}},
 	"disk": {result: "disk", command: "disk -n 1", where: "disks=1;written_mib=4096", by: []string{"arm"},
 		columns: []column{
 			{"method", label("arm")},

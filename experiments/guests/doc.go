@@ -1,13 +1,46 @@
 // Package guests describes the guests of the demo and of tests. It creates the command
 // lines that they boot with, parses their consoles, and summarises the results of a run.
 //
-// All guests boot the same image, which experiments/guests/build creates. README.md lists the
-// parameters of their kernel command line. They check themselves: an MPI program computes a
+// All guests boot the same image, which experiments/guests/build creates.
+// They check themselves: an MPI program computes a
 // result that does not depend on the number of ranks, and the canary counts every datagram between
 // any two guests. The host only reads the results from the consoles and sends nothing to a running guest.
 //
 // Start with Cluster, which describes the guests before a run, and Summary, which has the
 // results after it. DiskGuest describes another kind of guest, which runs the host's commands.
+//
+// # Kernel command line
+//
+// Cluster.Cmdline builds the kernel command line. It consists of Console and these optional parameters:
+//
+//   - fermata.index=I: the number of this guest, whose name is then gI. Default: 1.
+//   - fermata.count=N: the number of guests in the cluster. Default: 1.
+//   - fermata.net=A.B.C.0/24: the network of eth0. The guest's address ends in 10 + I. Default: 10.77.0.0/24.
+//   - fermata.net2=A.B.C.0/24: the network of eth1, if there is one. Default: 10.78.0.0/24.
+//   - fermata.role=ROLES: idle (the default), or any of mpi, canary, dirty, secret, hpcc and redis, joined by +.
+//     The last two need initrd-apps.img.
+//   - fermata.mpi=N,ITERATIONS[,EVERY]: the side of the grid, the number of iterations, and the iterations between
+//     two lines. Default: 512,1000,100.
+//   - fermata.canary=RATE,SIZE[,DEVICE[,SECONDS[,WIRES[,MS]]]]: datagrams a second to each peer, and their bytes.
+//     With 0 SECONDS, the canary sends until the MPI program ends. WIRES is any of udp, eth and tcp, joined by +.
+//     Default: 100,200,eth0,0,udp,1000. MS is the time between two lines.
+//   - fermata.dirty=MIB[,RATE[,THREADS[,BALLAST[,SECONDS[,MS[,STEP[,1]]]]]]]: rewrite MIB of memory at RATE MiB/s
+//     (0: as fast as possible) for SECONDS (0: for ever), and print a line every MS milliseconds. BALLAST is
+//     further memory in MiB that is filled once and then only checked. If the guest has a disk (/dev/vda), its
+//     first 4 MiB are overwritten. With STEP, the guest rests that many milliseconds between writes; with the 1, it
+//     writes sequentially. Default: 16,0,1,0,0,1000,0.
+//   - fermata.secret=PAGES,HIDE: the size of the secret. If HIDE is 1, fermata-guest excludes it from checkpoints.
+//     Default: 64,1.
+//   - fermata.hpcc=N: the order of the matrices of HPC Challenge, which g1 starts on all guests. Default: 1000.
+//   - fermata.redis=RATE,KEYS: writes per second, and the number of keys of 200 bytes. Default: 20,2000.
+//   - fermata.flow=TIMES,MS: g1 first measures TCP to g2.
+//   - fermata.agent=none: do not start QEMU's guest agent, even if the machine has a port for it.
+//   - fermata.tick=MS: the time between two TICK lines. Default: 1000.
+//   - fermata.end=job: end the batch job with the status of the MPI program.
+//   - fermata.end=poweroff: power off when the work is done. By default, the guest repeats its results every 10 s.
+//
+// All guests of a cluster get the same parameters, except for fermata.index. Their network must be private, because
+// they run each other's commands without authentication.
 //
 // # Console
 //

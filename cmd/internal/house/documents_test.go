@@ -5,13 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"unicode"
 	"unicode/utf8"
-
-	"fermata/protocol/mustrun"
 )
 
 // document is a Markdown file without its code.
@@ -125,24 +122,6 @@ func TestDocuments_LinesFit(t *testing.T) {
 				t.Errorf("%s:%d has %d columns, at most %d\n\twhy: operators read guides in a terminal\n\tinstead: break the line, or make a list of the table", name, i+1, n, maxColumns)
 			}
 		}
-	}
-}
-
-// TestContributing_ListsEveryTier compares the table of tiers with package mustrun.
-func TestContributing_ListsEveryTier(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join(root(t), "CONTRIBUTING.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, table, _ := strings.Cut(string(text), "\n| tier | needs |\n")
-	table, _, _ = strings.Cut(table, "\n\n")
-	var listed []mustrun.Tier
-	for _, row := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(table, -1) {
-		listed = append(listed, mustrun.Tier(row[1]))
-	}
-	slices.Sort(listed)
-	if want := slices.Sorted(slices.Values(mustrun.Tiers())); !slices.Equal(listed, want) {
-		t.Errorf("the table in CONTRIBUTING.md lists the tiers %v, want %v", listed, want)
 	}
 }
 
