@@ -83,7 +83,7 @@ func (s summary) WriteTable(w io.Writer) error {
 	if !s.Complete {
 		p.line("Some plans still lack trials.")
 	}
-	p.line("They took %s, and a rewind %s (median).", rounded(s.DurationUS), rounded(s.RewindMedianUS))
+	p.line("Their times add up to %s. A rewind took %s (median).", rounded(s.DurationUS), rounded(s.RewindMedianUS))
 	p.line("Report: %s", filepath.Join(s.Directory, results.PageFile))
 	return p.print(w)
 }
