@@ -111,7 +111,7 @@ func (c documentedCommand) check() error {
 		return err
 	}
 	args := cmd.Flags().Args()
-	if cmd.HasSubCommands() && len(args) > 0 {
+	if cmd.HasSubCommands() && cmd.Use == cmd.Name() && len(args) > 0 {
 		return fmt.Errorf("%s has no command %s", cmd.CommandPath(), args[0])
 	}
 	if help, _ := cmd.Flags().GetBool("help"); help || !c.whole {
