@@ -21,6 +21,7 @@ import (
 
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
+	"fermata/protocol/api"
 	"fermata/protocol/round"
 )
 
@@ -173,13 +174,13 @@ func measure(ctx context.Context, o options, nodes, count int, note func(string,
 	return rows, nil
 }
 
-func (r *row) add(rep report) {
-	for _, g := range rep.Guests {
-		r.PauseMS = append(r.PauseMS, g.PauseMS)
+func (r *row) add(rep *api.Checkpoint) {
+	for _, g := range rep.GetGuests() {
+		r.PauseMS = append(r.PauseMS, labrun.MS(g.GetPauseUs()))
 	}
-	r.LongestMS = append(r.LongestMS, rep.MaxPauseMS)
-	r.SkewMS = append(r.SkewMS, rep.SkewMS)
-	r.Recorded += rep.FramesRecorded
+	r.LongestMS = append(r.LongestMS, labrun.LongestPauseMS(rep))
+	r.SkewMS = append(r.SkewMS, labrun.MS(rep.GetSkewUs()))
+	r.Recorded += rep.GetFramesRecorded()
 }
 
 // find returns the row of a kind of cut, or nil if it was not measured.

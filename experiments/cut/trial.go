@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/round"
 	"fermata/protocol/wait"
@@ -71,23 +71,15 @@ func (t *trial) slowDown(ctx context.Context) error {
 	return t.RenewAgent(ctx, slowNode, plan, clusterName, t.guests)
 }
 
-// report holds the fields of `fermata checkpoint -o json` that the experiment needs.
-type report struct {
-	MaxPauseMS     float64 `json:"max_pause_ms"`
-	SkewMS         float64 `json:"skew_ms"`
-	FramesRecorded uint64  `json:"frames_recorded"`
-	Guests         []struct {
-		PauseMS float64 `json:"pause_ms"`
-	} `json:"guests"`
-}
-
-func (t *trial) checkpoint(ctx context.Context, cut round.Cut) (rep report, err error) {
+func (t *trial) checkpoint(ctx context.Context, cut round.Cut) (*api.Checkpoint, error) {
 	if err := wait.For(ctx, settle); err != nil {
-		return rep, err
+		return nil, err
 	}
-	err = t.Command(ctx, io.Discard, &rep, "checkpoint", clusterName, "--mode", "live", "--cut", cut.String(), "-o", "json")
-	if err == nil && len(rep.Guests) != t.guests {
-		err = fmt.Errorf("checkpoint of %d guests, want %d", len(rep.Guests), t.guests)
+	rep, err := t.Checkpoint(ctx, &api.CheckpointRequest{
+		Cluster: clusterName, Mode: api.CaptureMode_CAPTURE_MODE_LIVE, Cut: api.CutOf(cut).Enum(),
+	})
+	if err == nil && len(rep.GetGuests()) != t.guests {
+		err = fmt.Errorf("checkpoint of %d guests, want %d", len(rep.GetGuests()), t.guests)
 	}
 	return rep, err
 }

@@ -21,6 +21,7 @@ import (
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
+	"fermata/protocol/api"
 )
 
 const (
@@ -179,25 +180,23 @@ func (t trial) step(ctx context.Context, checks int, args ...string) (transfers 
 
 // missingBytes returns how much of the disk the node has not copied yet.
 func (t trial) missingBytes(ctx context.Context) (uint64, error) {
-	var shown struct {
-		Guests [1]struct {
-			Missing uint64 `json:"disk_missing_bytes"`
-		}
+	c, err := t.Cluster(ctx, name)
+	if err != nil {
+		return 0, err
 	}
-	err := t.Command(ctx, io.Discard, &shown, "cluster", "show", name, "-o", "json")
-	return shown.Guests[0].Missing, err
+	return c.GetGuests()[0].GetDiskMissingBytes(), nil
 }
 
 func (t trial) checkFileSystem(ctx context.Context) error {
 	if err := t.inGuest(ctx, "kill $! && wait $! && mount -o remount,ro /"); err != nil {
 		return err
 	}
-	var last struct{ ID string }
-	if err := t.Command(ctx, io.Discard, &last, "checkpoint", name, "-o", "json"); err != nil {
+	last, err := t.Checkpoint(ctx, &api.CheckpointRequest{Cluster: name})
+	if err != nil {
 		return err
 	}
 	file := filepath.Join(t.Dir, "root.raw")
-	if err := t.Command(ctx, io.Discard, nil, "checkpoints", "disk", "export", last.ID, guests.Name(1), "root", file, "-f", "raw"); err != nil {
+	if err := t.Command(ctx, io.Discard, nil, "checkpoints", "disk", "export", last.GetId(), guests.Name(1), "root", file, "-f", "raw"); err != nil {
 		return err
 	}
 	if out, err := exec.CommandContext(ctx, "e2fsck", "-f", "-n", file).CombinedOutput(); err != nil {

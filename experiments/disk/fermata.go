@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"strconv"
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 )
 
 // withFermata measures a cell in a new lab.
@@ -91,29 +91,19 @@ func (x *experiment) boot(ctx context.Context, lab *labrun.Scratch, c cell) (lab
 }
 
 func checkpoint(ctx context.Context, lab *labrun.Lab, r *row) error {
-	var taken struct {
-		Stored  uint64  `json:"stored_bytes"`
-		Durable float64 `json:"durable_ms"`
-		Guests  [1]struct {
-			Pause  float64 `json:"pause_ms"`
-			Read   uint64  `json:"disk_read_bytes"`
-			Phases struct {
-				Disks float64 `json:"disks"`
-			} `json:"phases_us"`
-		} `json:"guests"`
+	req := &api.CheckpointRequest{Cluster: r.cluster(), Mode: api.CaptureMode_CAPTURE_MODE_STOP}
+	if r.Arm == armLive { // a copy always reads everything
+		req.Mode, req.Full = api.CaptureMode_CAPTURE_MODE_LIVE, r.Checkpoint != next && r.Checkpoint != scattered
 	}
-	args := []string{"checkpoint", r.cluster(), "--mode", r.Arm, "-o", "json"}
-	if r.Arm == armLive && r.Checkpoint != next && r.Checkpoint != scattered { // a copy always reads everything
-		args = append(args, "--full")
-	}
-	if err := lab.Command(ctx, io.Discard, &taken, args...); err != nil {
+	taken, err := lab.Checkpoint(ctx, req)
+	if err != nil {
 		return err
 	}
-	g := taken.Guests[0]
-	r.PauseMS = append(r.PauseMS, g.Pause)
-	r.DisksMS = append(r.DisksMS, g.Phases.Disks/1e3)
-	r.ReadMiB = append(r.ReadMiB, float64(g.Read)/mib)
-	r.StoredMiB = append(r.StoredMiB, float64(taken.Stored)/mib)
-	r.DurableS = append(r.DurableS, taken.Durable/1e3)
+	g := taken.GetGuests()[0]
+	r.PauseMS = append(r.PauseMS, labrun.MS(g.GetPauseUs()))
+	r.DisksMS = append(r.DisksMS, labrun.MS(g.GetDisksUs()))
+	r.ReadMiB = append(r.ReadMiB, float64(g.GetDiskReadBytes())/mib)
+	r.StoredMiB = append(r.StoredMiB, float64(taken.GetStoredBytes())/mib)
+	r.DurableS = append(r.DurableS, labrun.MS(taken.GetDurableUs())/1e3)
 	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
+	"fermata/protocol/api"
 )
 
 const name = "freed"
@@ -157,15 +158,12 @@ func measure(ctx context.Context, o options, a arm, r *row) (err error) {
 	if end.Bad != 0 || end.Written == 0 {
 		return fmt.Errorf("the program found damaged pages or wrote nothing: %+v", end)
 	}
-	var taken struct {
-		NonZero uint64 `json:"non_zero_bytes"`
-		Stored  uint64 `json:"stored_bytes"`
-	}
-	if err := lab.Command(ctx, io.Discard, &taken, "checkpoint", clusterName, "-o", "json"); err != nil {
+	taken, err := lab.Checkpoint(ctx, &api.CheckpointRequest{Cluster: clusterName})
+	if err != nil {
 		return err
 	}
-	r.NonZeroMiB = append(r.NonZeroMiB, float64(taken.NonZero)/(1<<20))
-	r.StoredMiB = append(r.StoredMiB, float64(taken.Stored)/(1<<20))
+	r.NonZeroMiB = append(r.NonZeroMiB, float64(taken.GetNonZeroBytes())/(1<<20))
+	r.StoredMiB = append(r.StoredMiB, float64(taken.GetStoredBytes())/(1<<20))
 	r.WriteMiBPS = append(r.WriteMiBPS, end.Rate)
 	r.BootS = append(r.BootS, float64(ready.Uptime.Duration())/float64(time.Second))
 	return nil

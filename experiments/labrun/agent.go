@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 )
 
@@ -101,17 +101,13 @@ func (l *Lab) AwaitNewAgent(ctx context.Context, node string, before int) error 
 // then serve.
 func (l *Lab) AwaitRunning(ctx context.Context, clusterName string, count int) error {
 	return Poll(ctx, serveBudget, "all agents to serve", func() (bool, error) {
-		var c struct {
-			Guests []struct {
-				State string `json:"state"`
-			} `json:"guests"`
-		}
-		if l.Command(ctx, io.Discard, &c, "cluster", "show", clusterName, "-o", "json") != nil {
+		c, err := l.Cluster(ctx, clusterName)
+		if err != nil {
 			return false, nil
 		}
 		running := 0
-		for _, g := range c.Guests {
-			if g.State == "running" {
+		for _, g := range c.GetGuests() {
+			if g.GetState() == api.GuestState_GUEST_STATE_RUNNING {
 				running++
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/protocol/api"
 )
 
 // PID returns the process ID of the lab itself. While that process is stopped, it replaces no daemon.
@@ -79,21 +80,16 @@ type Placed struct {
 // incarnation. It returns the guests.
 func (l *Lab) AwaitCalm(ctx context.Context, budget time.Duration, clusterName string) (guests []Placed, err error) {
 	err = Poll(ctx, budget, "all nodes and guests to be back", func() (bool, error) {
-		var nodes struct{ Nodes []struct{ Alive bool } }
-		if err := l.Command(ctx, io.Discard, &nodes, "node", "list", "-o", "json"); err != nil {
+		if _, lost, err := l.countNodes(ctx); err != nil || lost > 0 {
 			return false, err
 		}
-		if slices.Contains(nodes.Nodes, struct{ Alive bool }{false}) {
-			return false, nil
+		c, err := l.Cluster(ctx, clusterName)
+		guests = nil
+		for _, g := range c.GetGuests() {
+			guests = append(guests, Placed{Name: g.GetName(), Node: g.GetNode(), PID: int(g.GetPid())})
 		}
-		var c struct {
-			State             string
-			Guests, Leftovers []Placed
-			Recovery          struct{ Phase string }
-		}
-		err := l.Command(ctx, io.Discard, &c, "cluster", "show", clusterName, "-o", "json")
-		guests = c.Guests
-		return c.State == "running" && len(c.Leftovers) == 0 && c.Recovery.Phase == "", err
+		running := c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING
+		return running && len(c.GetLeftovers()) == 0 && c.GetRecovery().GetPhase() == "", err
 	})
 	return guests, err
 }

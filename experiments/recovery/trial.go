@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
 
@@ -89,15 +89,16 @@ func (r *row) lose(ctx context.Context, lab *labrun.Lab, o options) error {
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	var checkpoint struct{ Created time.Time }
-	if err := lab.Command(ctx, io.Discard, &checkpoint, "checkpoints", "show", done.Operation.CheckpointID, "-o", "json"); err != nil {
+	restored := &api.GetCheckpointRequest{Id: done.Operation.CheckpointID}
+	checkpoint, err := labrun.Ask(ctx, lab, api.OperatorClient.GetCheckpoint, restored)
+	if err != nil {
 		return err
 	}
 	r.NoticedS = append(r.NoticedS, lost.Time.Sub(died).Seconds())
 	r.DecidedS = append(r.DecidedS, done.Operation.Begun.Sub(died).Seconds())
 	r.RestoredS = append(r.RestoredS, done.Time.Sub(died).Seconds())
 	r.AnsweredS = append(r.AnsweredS, answered.Sub(died).Seconds())
-	r.LostIntervals = append(r.LostIntervals, died.Sub(checkpoint.Created).Seconds()/o.every.Seconds())
+	r.LostIntervals = append(r.LostIntervals, died.Sub(time.Unix(0, checkpoint.GetCreatedUnixNs())).Seconds()/o.every.Seconds())
 	return lab.Plug(ctx, node, true)
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -175,9 +174,9 @@ func (s *slice) sample(ctx context.Context, lab *labrun.Lab) error {
 		}
 		return !slices.Contains(now.Canaries, guests.CanaryStatus{}), nil
 	})
-	var list struct{ Checkpoints []struct{} }
-	errs := []error{err, lab.Command(ctx, io.Discard, &list, "checkpoints", "list", name, "-o", "json")}
-	now.Sizes["checkpoints"] = float64(len(list.Checkpoints))
+	checkpoints, listErr := lab.Checkpoints(ctx, name)
+	errs := []error{err, listErr}
+	now.Sizes["checkpoints"] = float64(len(checkpoints))
 	for _, dir := range []string{"repository", "etcd"} {
 		n, err := result.DirBytes(filepath.Join(lab.Dir, dir))
 		now.Sizes["MiB of "+dir], errs = float64(n)/(1<<20), append(errs, err)

@@ -12,6 +12,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 	"fermata/protocol/wait"
 	"fermata/vmm/qmp"
 )
@@ -108,23 +109,20 @@ func (t *trial) endure(ctx context.Context, o options, r *row) error {
 			}
 			r.AgentKills++
 		}
-		var cp struct {
-			ID         string  `json:"id"`
-			MaxPauseMS float64 `json:"max_pause_ms"`
-		}
-		if err := t.Command(ctx, io.Discard, &cp, "checkpoint", t.title(), "-o", "json"); err != nil {
+		cp, err := t.Checkpoint(ctx, &api.CheckpointRequest{Cluster: t.title()})
+		if err != nil {
 			return err
 		}
 		r.Checkpoints++
-		r.PauseMS = append(r.PauseMS, cp.MaxPauseMS)
+		r.PauseMS = append(r.PauseMS, labrun.LongestPauseMS(cp))
 		if !d.rollback[i] {
 			continue
 		}
-		t.note("%s: rolling back to %s", t.title(), cp.ID)
+		t.note("%s: rolling back to %s", t.title(), cp.GetId())
 		if err := wait.For(ctx, o.alone); err != nil {
 			return err
 		}
-		if err := t.Command(ctx, io.Discard, nil, "rollback", t.title(), "--from", cp.ID); err != nil {
+		if err := t.Command(ctx, io.Discard, nil, "rollback", t.title(), "--from", cp.GetId()); err != nil {
 			return err
 		}
 		r.Rollbacks++
