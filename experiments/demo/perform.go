@@ -11,6 +11,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 )
 
 const (
@@ -40,7 +41,7 @@ const (
 
 // proves reports whether a checkpoint can prove something, because enough frames were in
 // flight. The demo saves them, and the control omits them.
-func (o options) proves(cp checkpoint) bool {
+func (o options) proves(cp printed.Checkpoint) bool {
 	if o.Control {
 		return cp.FramesDiscarded >= enoughInFlight
 	}
@@ -110,7 +111,7 @@ func perform(ctx context.Context, o options, progress io.Writer) (_ *report, err
 
 	for i := 1; ; i++ {
 		say.act("taking checkpoint %d while both programs run", i)
-		var cp checkpoint
+		var cp printed.Checkpoint
 		args := []string{"checkpoint", clusterName, "-o", "json", "--label", fmt.Sprintf("demo %d", i)}
 		if o.Control {
 			args = append(args, "--discard-channels")
@@ -153,7 +154,7 @@ func perform(ctx context.Context, o options, progress io.Writer) (_ *report, err
 	}
 	watch = &watcher{labrun.Consoles{Lab: l, Cluster: clusterName, Count: o.Guests}}
 	begun := time.Now()
-	var restarted restart
+	var restarted printed.Restart
 	if err := l.Command(ctx, progress, &restarted, "restart", clusterName, "--from", "latest", "--on", swapped(r.Guests), "-o", "json"); err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fermata/experiments/guests"
+	"fermata/experiments/printed"
 )
 
 // report is the result of the demo, as written to the JSON file.
@@ -68,32 +69,14 @@ type checkpointLine struct {
 	FramesDiscarded uint64 `json:"frames_discarded"` // frames in flight that the control omitted
 }
 
-// checkpoint holds the fields of `fermata checkpoint -o json` that the demo needs.
-type checkpoint struct {
-	checkpointLine
-	Guests []struct {
-		Name    string  `json:"name"`
-		Node    string  `json:"node"`
-		PauseMS float64 `json:"pause_ms"`
-	} `json:"guests"`
-}
-
-// restart holds the fields of `fermata restart -o json` that the demo needs.
-type restart struct {
-	CheckpointID   string  `json:"checkpoint_id"`
-	RestartMS      float64 `json:"restart_ms"`
-	FramesInjected uint64  `json:"frames_injected"`
-	Plan           []struct {
-		Guest string `json:"guest"`
-		Node  string `json:"node"`
-	} `json:"plan"`
-}
-
 func newReport(o options) *report { return &report{Nodes: nodeCount, Control: o.Control} }
 
-func (r *report) addCheckpoint(cp checkpoint) {
-	line := cp.checkpointLine
-	line.PauseMS = map[string]float64{}
+func (r *report) addCheckpoint(cp printed.Checkpoint) {
+	line := checkpointLine{
+		ID: cp.ID, PauseMS: map[string]float64{}, SkewMS: cp.SkewMS, ResumedMS: cp.ResumedMS, DurableMS: cp.DurableMS,
+		RawBytes: cp.RawBytes, NonZeroBytes: cp.NonZeroBytes, NewBytes: cp.NewBytes, StoredBytes: cp.StoredBytes,
+		FramesRecorded: cp.FramesRecorded, FramesDiscarded: cp.FramesDiscarded,
+	}
 	r.Guests = nil
 	for _, g := range cp.Guests {
 		line.PauseMS[g.Name] = g.PauseMS
@@ -102,7 +85,7 @@ func (r *report) addCheckpoint(cp checkpoint) {
 	r.Checkpoints = append(r.Checkpoints, line)
 }
 
-func (r *report) setRestart(in restart, firstReply time.Duration) {
+func (r *report) setRestart(in printed.Restart, firstReply time.Duration) {
 	r.RestartFrom, r.RestartMS, r.FramesInjected = in.CheckpointID, in.RestartMS, in.FramesInjected
 	r.FirstReplyMS = float64(firstReply.Microseconds()) / 1000
 	for _, a := range in.Plan {

@@ -11,6 +11,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/experiments/result"
 	"fermata/protocol/wait"
 )
@@ -84,12 +85,7 @@ func (r *row) checkpoint(ctx context.Context, lab *labrun.Scratch, cluster strin
 	if err := wait.For(ctx, settle); err != nil {
 		return err
 	}
-	var report struct {
-		Guests []struct {
-			PauseMS float64            `json:"pause_ms"`
-			PartsUS map[string]float64 `json:"phases_us"`
-		} `json:"guests"`
-	}
+	var report printed.Checkpoint
 	if err := lab.Command(ctx, io.Discard, &report, "checkpoint", cluster, "--mode", "live", "-o", "json"); err != nil {
 		return err
 	}
@@ -98,7 +94,7 @@ func (r *row) checkpoint(ctx context.Context, lab *labrun.Scratch, cluster strin
 	}
 	for _, g := range report.Guests {
 		r.PauseMS = append(r.PauseMS, g.PauseMS)
-		for phase, us := range g.PartsUS {
+		for phase, us := range g.PhasesUS {
 			r.PartsUS[phase] = append(r.PartsUS[phase], us)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/experiments/result"
 	"fermata/protocol/wait"
 )
@@ -96,18 +97,13 @@ func trouble(ctx context.Context, lab *labrun.Scratch, o options, a arm) (done w
 		if err := wait.For(ctx, rand.N(longestWait)); err != nil {
 			return done, err
 		}
-		var rep struct {
-			ID         string  `json:"id"`
-			MaxPauseMS float64 `json:"max_pause_ms"`
-			Recorded   uint64  `json:"frames_recorded"`
-			Discarded  uint64  `json:"frames_discarded"`
-		}
+		var rep printed.Checkpoint
 		if err := lab.Command(ctx, io.Discard, &rep, command...); err != nil {
 			return done, err
 		}
 		done.checkpoints++
-		done.recorded += rep.Recorded
-		done.left += rep.Discarded
+		done.recorded += rep.FramesRecorded
+		done.left += rep.FramesDiscarded
 		done.longestMS = max(done.longestMS, rep.MaxPauseMS)
 		if a != running && rand.N(4) == 0 {
 			if err := restart(ctx, lab, o, rep.ID); err != nil {

@@ -125,9 +125,9 @@ type row struct {
 func (r *row) add(l loss, said taken) {
 	r.LostMS = append(r.LostMS, result.Milliseconds(l.lost))
 	r.Slowest, r.UsualMiBPS = append(r.Slowest, l.slowest), append(r.UsualMiBPS, math.Round(l.usual/mib))
-	r.PauseMS, r.DurableMS = append(r.PauseMS, said.PauseMS), append(r.DurableMS, said.DurableMS)
-	if said.EstimateMS > 0 {
-		r.EstimateMS = append(r.EstimateMS, said.EstimateMS)
+	r.PauseMS, r.DurableMS = append(r.PauseMS, said.MaxPauseMS), append(r.DurableMS, said.DurableMS)
+	if said.MaxLostMS > 0 {
+		r.EstimateMS = append(r.EstimateMS, said.MaxLostMS)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/peer"
+	"fermata/experiments/printed"
 	"fermata/experiments/result"
 	"fermata/protocol/wait"
 )
@@ -56,15 +57,7 @@ func (t *trial) awaitLoad(ctx context.Context, console string) error {
 }
 
 // taken is what a method says about its own checkpoint.
-type taken struct {
-	PauseMS    float64 `json:"max_pause_ms"`
-	DurableMS  float64 `json:"durable_ms"`
-	EstimateMS float64 `json:"max_lost_ms"`
-	Guests     []struct {
-		Faults      int     `json:"write_faults"`
-		FaultWaitMS float64 `json:"fault_wait_ms"`
-	} `json:"guests"`
-}
+type taken = printed.Checkpoint
 
 // measure adds one checkpoint to the row of a method.
 func (t *trial) measure(ctx context.Context, method, console string, take func() (taken, error)) error {
@@ -76,8 +69,9 @@ func (t *trial) measure(ctx context.Context, method, console string, take func()
 	if err != nil {
 		return fmt.Errorf("%s: %w", method, err)
 	}
-	t.note("%s, %d vCPUs, %s: lost %s of %.0f MiB/s, slowest %.2f; %+v",
-		t.order, t.vcpus, method, l.lost.Round(time.Millisecond), l.usual/mib, l.slowest, said)
+	t.note("%s, %d vCPUs, %s: lost %s of %.0f MiB/s, slowest %.2f; pause %.1f ms, durable %.0f ms, estimate %.1f ms, %+v",
+		t.order, t.vcpus, method, l.lost.Round(time.Millisecond), l.usual/mib, l.slowest,
+		said.MaxPauseMS, said.DurableMS, said.MaxLostMS, said.Guests)
 	if t.rows[method] == nil {
 		t.rows[method] = &row{Order: t.order, VCPUs: t.vcpus, Method: method, LoadMiB: t.loadMiB}
 	}
@@ -145,7 +139,7 @@ func (t *trial) qemu(ctx context.Context) (err error) {
 	for i := range t.peerN {
 		err := t.measure(ctx, background, p.Console, func() (taken, error) {
 			said, err := p.BackgroundSnapshot(ctx, filepath.Join(dir, strconv.Itoa(i), "ram"))
-			return taken{PauseMS: result.Milliseconds(said.Pause), DurableMS: result.Milliseconds(said.Durable)}, err
+			return taken{MaxPauseMS: result.Milliseconds(said.Pause), DurableMS: result.Milliseconds(said.Durable)}, err
 		})
 		if err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"testing"
 
+	"fermata/experiments/printed"
 	"fermata/experiments/result/resulttest"
 	"fermata/protocol/mustrun"
 )
@@ -24,12 +25,12 @@ func TestRun_Quick(t *testing.T) {
 }
 
 func TestOutcome_FindsEachDefect(t *testing.T) {
-	before := state{State: "running", Guests: []guestState{{Epoch: 1}}, machines: []int{1}, checkpoints: []string{"c@1"}}
+	before := state{Cluster: printed.Cluster{State: "running", Guests: []printed.Guest{{Epoch: 1}}}, machines: []int{1}, checkpoints: []string{"c@1"}}
 	committed, replaced := before, before
 	committed.checkpoints, replaced.machines = []string{"c@1", "c@2"}, []int{2}
 	rewound := before
-	rewound.Guests = []guestState{{Epoch: 2}}
-	stopped := state{State: "stopped", checkpoints: before.checkpoints}
+	rewound.Guests = []printed.Guest{{Epoch: 2}}
+	stopped := state{Cluster: printed.Cluster{State: "stopped"}, checkpoints: before.checkpoints}
 	const aborted = 11
 	for _, tc := range []struct {
 		command string

@@ -13,29 +13,21 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 )
 
 // state is what Fermata shows about the cluster, and what exists.
 type state struct {
-	State, Reason string
-	Guests        []guestState
-	Leftovers     []struct{} // guests of an earlier incarnation
-	Recovery      struct{ Phase string }
+	printed.Cluster
 
 	checkpoints []string // oldest first
 	machines    []int    // process IDs of all QEMUs
 }
 
-type guestState struct {
-	State, Node string
-	PID         int
-	Epoch       uint64
-}
-
 // keeps reports whether the guests are still those of before. A rollback may put new ones into the same processes.
 func (s state) keeps(before state) bool {
 	return slices.Equal(s.machines, before.machines) &&
-		slices.EqualFunc(s.Guests, before.Guests, func(a, b guestState) bool { return a.Epoch == b.Epoch })
+		slices.EqualFunc(s.Guests, before.Guests, func(a, b printed.Guest) bool { return a.Epoch == b.Epoch })
 }
 
 // running returns the process IDs of the guests that are shown as running, sorted.
@@ -71,7 +63,7 @@ func (b *rig) look(ctx context.Context) (s state, err error) {
 	ask := func(into any, args ...string) error {
 		return b.lab.Command(ctx, io.Discard, into, append(args, "-o", "json")...)
 	}
-	var ops struct{ Operations []struct{ ID, State string } }
+	var ops printed.Operations
 	if err := ask(&ops, "operations", "list", "--last", "1"); err != nil {
 		return s, err
 	}
@@ -80,7 +72,7 @@ func (b *rig) look(ctx context.Context) (s state, err error) {
 			return s, fmt.Errorf("operation %s runs", op.ID)
 		}
 	}
-	if err := ask(&s, "cluster", "show", clusterName); err != nil {
+	if err := ask(&s.Cluster, "cluster", "show", clusterName); err != nil {
 		return s, err
 	}
 	switch {
@@ -96,7 +88,7 @@ func (b *rig) look(ctx context.Context) (s state, err error) {
 	if !slices.Equal(s.running(), s.machines) {
 		return s, fmt.Errorf("the cluster is %s with the processes %v, but %v exist", s.State, s.running(), s.machines)
 	}
-	var list struct{ Checkpoints []struct{ ID string } }
+	var list printed.Checkpoints
 	err = ask(&list, "checkpoints", "list", clusterName)
 	for _, c := range list.Checkpoints {
 		s.checkpoints = append(s.checkpoints, c.ID)

@@ -11,6 +11,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/protocol/wait"
 )
 
@@ -214,12 +215,7 @@ func (t *trial) prepare(ctx context.Context, a arm) error {
 
 // checkpoint takes a live checkpoint and returns its pause in milliseconds.
 func (t *trial) checkpoint(ctx context.Context) (pauseMS float64, err error) {
-	var cp struct {
-		ID     string `json:"id"`
-		Guests []struct {
-			PauseMS float64 `json:"pause_ms"`
-		} `json:"guests"`
-	}
+	var cp printed.Checkpoint
 	if err := t.Command(ctx, io.Discard, &cp, "checkpoint", clusterName, "--mode", "live", "-o", "json"); err != nil {
 		return 0, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/experiments/result"
 	"fermata/protocol/wait"
 )
@@ -26,17 +27,17 @@ type load struct {
 // The guest of idle has filled its memory and now only prints a line each second. The guest of writing
 // resembles that of experiments/pause, and the guests of streaming those of experiments/loss.
 var (
-	idle = load{name: "idle", memoryMiB: 512, working: printed("DIRTY-EXIT"), slower: 1.15,
+	idle = load{name: "idle", memoryMiB: 512, working: hasLine("DIRTY-EXIT"), slower: 1.15,
 		app: guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: 1, BallastMiB: 256, Length: time.Second}}}
-	writing = load{name: "writing", memoryMiB: 512, working: printed("DIRTY"), slower: 2,
+	writing = load{name: "writing", memoryMiB: 512, working: hasLine("DIRTY"), slower: 2,
 		app: guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: 64, BallastMiB: 256, Rate: 20}}}
 	streaming = load{name: "streaming", memoryMiB: guests.MinMemoryMiB, working: labrun.Sends, slower: 2,
 		app: guests.Cluster{Count: 2, Work: guests.RunCanary,
 			Canary: guests.Canary{Rate: 60, SizeBytes: 200, Length: 24 * time.Hour, Wires: guests.AllWires}}}
 )
 
-// printed returns a function that reports whether a console has a line of this kind.
-func printed(kind string) func(console []byte) bool {
+// hasLine returns a function that reports whether a console has a line of this kind.
+func hasLine(kind string) func(console []byte) bool {
 	return func(console []byte) bool { return bytes.Contains(console, []byte("FERMATA "+kind+" ")) }
 }
 
@@ -99,10 +100,7 @@ func (t *trial) checkpoint(ctx context.Context, c *cost, flags ...string) error 
 	if err != nil {
 		return err
 	}
-	var report struct {
-		DurableMS  float64 `json:"durable_ms"`
-		MaxPauseMS float64 `json:"max_pause_ms"`
-	}
+	var report printed.Checkpoint
 	args := append([]string{"checkpoint", name, "--mode", "live", "-o", "json"}, flags...)
 	busy, err := t.meter(func() error { return t.lab.Command(ctx, io.Discard, &report, args...) })
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/protocol/api"
 )
 
@@ -184,9 +185,7 @@ func (s *site) rewind(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	report, err := ask[struct {
-		Loads []struct{ Guest, Way, Reason string }
-	}](ctx, s.head, "rollback --lazy "+clusterName)
+	report, err := ask[printed.Restart](ctx, s.head, "rollback --lazy "+clusterName)
 	if err != nil {
 		return err
 	}
@@ -210,7 +209,7 @@ func (s *site) cutPower(ctx context.Context) error {
 		return err
 	}
 	// With two nodes, each guest moves to the other kernel.
-	shown, err := ask[struct{ Guests []struct{ Name, Node string } }](ctx, s.head, "cluster show "+clusterName)
+	shown, err := ask[printed.Cluster](ctx, s.head, "cluster show "+clusterName)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"fermata/experiments/printed"
 )
 
 // These scripts do what a site has done before it installs Fermata.
@@ -85,16 +87,11 @@ func (s *site) askDoctor(ctx context.Context) error {
 
 // awaitNodes returns when the coordinator can reach all nodes, and they can reach the repository.
 func (s *site) awaitNodes(ctx context.Context) error {
-	type node struct {
-		Alive   bool   `json:"alive"`
-		KVM     bool   `json:"kvm"`
-		Problem string `json:"repository_problem"`
-	}
 	return await(ctx, func() error {
-		list, err := ask[struct{ Nodes []node }](ctx, s.head, "node list")
+		list, err := ask[printed.Nodes](ctx, s.head, "node list")
 		ready := 0
 		for _, n := range list.Nodes {
-			if n == (node{Alive: true, KVM: true}) {
+			if n == (printed.Node{Alive: true, KVM: true}) {
 				ready++
 			}
 		}

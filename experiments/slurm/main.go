@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/experiments/result"
 	site "fermata/experiments/slurmsite"
 )
@@ -168,8 +169,9 @@ func awaitClean(ctx context.Context, s *site.Site) error {
 	}
 	var left []string
 	err := labrun.Poll(ctx, time.Minute, "the nodes to be clean", func() (_ bool, err error) {
-		var list struct{ Nodes []struct{ Alive bool } }
-		if s.Fermata(ctx, &list, "node", "list") != nil || slices.Contains(list.Nodes, struct{ Alive bool }{false}) {
+		var list printed.Nodes
+		lost := func(n printed.Node) bool { return !n.Alive }
+		if s.Fermata(ctx, &list, "node", "list") != nil || slices.ContainsFunc(list.Nodes, lost) {
 			return false, nil
 		}
 		left, err = s.Leftovers()

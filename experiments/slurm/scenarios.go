@@ -14,6 +14,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	site "fermata/experiments/slurmsite"
 )
 
@@ -154,7 +155,7 @@ func ownFailure(t *trial) {
 func laterJob(t *trial) {
 	w := work{steps: 100, end: "exec <&- >&-; sleep 1; poweroff -f"}
 	first := t.submit(site.Bob, w, "--export=NONE", "--fermata-key=sim", "--fermata-interval=7m", "--fermata-at-walltime=end").working()
-	interval := t.show(first.cluster("sim")).Schedule.IntervalMs
+	interval := t.show(first.cluster("sim")).Schedule.IntervalMS
 	t.require(interval == 7*60_000, "the interval is %d ms, want 7 minutes", interval)
 	const exists = 4
 	t.submit(site.Bob, w, "--export=ALL,FERMATA_KEY=sim").ends("FAILED", exists)
@@ -303,7 +304,7 @@ func nodeDies(t *trial, flags ...string) {
 func nodeCutOff(t *trial) {
 	j := t.submit(site.Alice, work{steps: 80}).working()
 	node, placed := j.nodes()[1], t.show(j.cluster(j.id)).Guests
-	old := placed[slices.IndexFunc(placed, func(g labrun.Placed) bool { return g.Node == node })].PID
+	old := placed[slices.IndexFunc(placed, func(g printed.Guest) bool { return g.Node == node })].PID
 	reconnect := sync.OnceFunc(func() { t.must(t.Reconnect(t.ctx, node)) })
 	defer reconnect()
 	j.resumes(j.checkpoint(), func() { t.must(t.KillSlurmd(t.ctx, node)) })

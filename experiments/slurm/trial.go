@@ -15,6 +15,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	site "fermata/experiments/slurmsite"
 )
 
@@ -290,16 +291,8 @@ func (j *job) hasResult() {
 	j.t.require(strings.Contains(j.output(), fmt.Sprintf("g1: result %d\n", j.work.result())), "job %s lacks the result %d", j.id, j.work.result())
 }
 
-// shown is what an operator sees of a cluster.
-type shown struct {
-	State    string
-	Guests   []labrun.Placed
-	Schedule struct {
-		IntervalMs int `json:"interval_ms"`
-	} `json:"checkpoint_schedule"`
-}
-
-func (t *trial) show(cluster string) (s shown) {
+// show returns what an operator sees of a cluster.
+func (t *trial) show(cluster string) (s printed.Cluster) {
 	t.must(t.Fermata(t.ctx, &s, "cluster", "show", cluster))
 	return s
 }

@@ -16,6 +16,7 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -249,19 +250,7 @@ func (r *rig) ticking(budget time.Duration) {
 }
 
 // checkpoint is the part of the output of `fermata checkpoint -o json` that the trials use.
-type checkpoint struct {
-	ID              string  `json:"id"`
-	Cut             string  `json:"cut"`
-	SkewMS          float64 `json:"skew_ms"`
-	MaxPauseMS      float64 `json:"max_pause_ms"`
-	StoredBytes     uint64  `json:"stored_bytes"`
-	FramesRecorded  uint64  `json:"frames_recorded"`
-	FramesDiscarded uint64  `json:"frames_discarded"`
-
-	Networks   []string
-	Unrecorded []string `json:"bypassed"`
-	OffFabric  []string `json:"off_fabric"`
-}
+type checkpoint = printed.Checkpoint
 
 // checkpoint takes a checkpoint of the cluster, which must succeed.
 func (r *rig) checkpoint(flags ...string) (cp checkpoint) {
@@ -273,9 +262,7 @@ func (r *rig) checkpoint(flags ...string) (cp checkpoint) {
 // checkpointIDs lists the cluster's checkpoints, oldest first.
 func (r *rig) checkpointIDs() []string {
 	r.Helper()
-	var list struct {
-		Checkpoints []checkpoint `json:"checkpoints"`
-	}
+	var list printed.Checkpoints
 	r.must(&list, "checkpoints", "list", r.cluster, "-o", "json")
 	var ids []string
 	for _, c := range list.Checkpoints {
