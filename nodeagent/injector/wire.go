@@ -6,15 +6,19 @@ import (
 
 	"fermata/nodeagent/guest"
 	"fermata/protocol/api"
-	"fermata/protocol/fault"
 )
 
-// beginWire refuses the fault, because the data plane has no rules.
-func (in *Injector) beginWire(_ context.Context, _ *guest.Cluster, req *api.BeginFaultRequest, _ time.Time) error {
-	return fault.New(fault.Invalid, "node %s cannot inject %s", in.Host.Node, req.GetFault().GetKind())
+// beginWire gives a fault to the data plane, which ends it at the deadline.
+func (in *Injector) beginWire(
+	ctx context.Context, _ *guest.Cluster, req *api.BeginFaultRequest, deadline time.Time,
+) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	return in.Wire.BeginFault(req, deadline)
 }
 
-// readWire returns the state of a rule, or nil if there is none.
-func (in *Injector) readWire(context.Context, *guest.Cluster, string, bool) (*api.FaultState, error) {
-	return nil, nil
+// readWire returns the state of a rule, or nil if there is none. With end, it undoes and forgets the rule.
+func (in *Injector) readWire(_ context.Context, c *guest.Cluster, id string, end bool) (*api.FaultState, error) {
+	return in.Wire.ReadFault(c.Name, id, end)
 }
