@@ -93,6 +93,14 @@ func (c *Cluster) All() []*Guest { return c.list(func(guestState) bool { return 
 // Guests returns the complete guests, sorted by name.
 func (c *Cluster) Guests() []*Guest { return c.list(guestState.isComplete) }
 
+// Dirs returns the runtime directories of the complete guests.
+func (c *Cluster) Dirs() (dirs []string) {
+	for _, g := range c.Guests() {
+		dirs = append(dirs, g.Dir)
+	}
+	return dirs
+}
+
 // Leftovers returns the guests that are being created and those that the agent can only destroy,
 // sorted by name.
 func (c *Cluster) Leftovers() []*Guest {

@@ -16,6 +16,7 @@ import (
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/member"
 	"fermata/nodeagent/rewind"
+	"fermata/nodeagent/sentry"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -186,6 +187,7 @@ func (k *Keeper) checkInPlace(ctx context.Context, req *api.CreateGuestsRequest,
 	if !req.InPlace || c == nil || source.Reader == nil {
 		return keeps, nil
 	}
+	defer sentry.Hurry(c.Dirs()...).End() // the monitor of a guest that a fault slows down would hold up the rollback
 	known := map[string]candidate{}
 	k.Rounds.Inspect(ctx, c, func(name string, r *member.Restored) { known[name] = know(c, name, r) })
 	kept, _ := k.surveyAll(ctx, c, req, source, known)

@@ -5,22 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"fermata/nodeagent/guest"
-	"fermata/nodeagent/sentry"
 	"fermata/vmm"
 )
 
 // A guest that an injected fault keeps stopped is cut like any other, but takes no frames and is not resumed. The image
 // does not say that it was stopped.
-
-// hurry lets guests that a fault slows down run at full speed until they have been cut.
-func (s *session) hurry(guests []*guest.Guest) {
-	var dirs []string
-	for _, g := range guests {
-		dirs = append(dirs, g.Dir)
-	}
-	s.haste = sentry.Hurry(dirs...)
-}
 
 // keepFaultsOff keeps the faults of a guest from beginning and ending until admitFaults.
 func keepFaultsOff(ctx context.Context, g *guestCut) error {

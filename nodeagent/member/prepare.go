@@ -8,6 +8,7 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/sentry"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -67,7 +68,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.between = stepChannels
 	}
 	w.session = s
-	s.hurry(r.cluster.Guests())
+	s.haste = sentry.Hurry(r.cluster.Dirs()...)
 	for _, g := range r.cluster.Guests() {
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err

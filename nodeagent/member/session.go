@@ -43,7 +43,7 @@ type session struct {
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
-	haste *sentry.Haste // from prepare until the guests are resumed
+	haste *sentry.Haste // lets guests that a fault slows down run at full speed until they are cut
 
 	forecast *forecast // of the pauses; nil until prepare has chosen the volumes
 
