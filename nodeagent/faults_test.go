@@ -61,6 +61,7 @@ func TestBeginFault_RefusesWithoutChangingAnything(t *testing.T) {
 	b := newRig(t, 4)
 	b.fence = &api.Fence{Store: 1, Token: 2}
 	b.inject("first", pauseOf("g2"))
+	b.cluster.Guests()[1].Spec.GuestAgent = true
 	b.cluster.Guests()[2].Spec.Adopt = "/run/g3.qmp"
 	b.machines[3].failed.Store(true)
 	type request = api.BeginFaultRequest
@@ -83,6 +84,12 @@ func TestBeginFault_RefusesWithoutChangingAnything(t *testing.T) {
 		{func(r *request) {
 			r.Fault = &api.Fault{Kind: injection.Clock, Guests: []string{"g1"}, StepMs: 1}
 		}, fault.Invalid, "no guest agent"},
+		{func(r *request) {
+			r.Fault = &api.Fault{Kind: injection.Clock, Guests: []string{"g2"}, StepMs: -1 << 42}
+		}, fault.Invalid, "at most 100 years"},
+		{func(r *request) {
+			r.Fault = &api.Fault{Kind: injection.Clock, Guests: []string{"g2"}, StepMs: 1}
+		}, fault.Invalid, "it is stopped: injected fault first"},
 	} {
 		for _, checkOnly := range []bool{true, false} {
 			req := b.faultRequest("second", pauseOf("g1"))

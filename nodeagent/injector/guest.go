@@ -34,6 +34,8 @@ const (
 	drainBudget = 500 * time.Millisecond
 	// pingBudget is how long a guest agent may take to show that it is there.
 	pingBudget = 10 * time.Second
+	// longestStep keeps the time of a guest within 63 bits of nanoseconds.
+	longestStep = 100 * 365 * 24 * time.Hour
 	// maxProblem bounds a text that comes from a guest, in bytes.
 	maxProblem = 300
 )
@@ -212,8 +214,11 @@ func planClock(ctx context.Context, s *strike) error {
 		return fault.WithHint(fault.New(fault.Invalid, "it has no guest agent"),
 			"set guest_agent in its specification, and run qemu-guest-agent in it")
 	}
+	if step := s.Fault.GetStepMs(); step > longestStep.Milliseconds() || step < -longestStep.Milliseconds() {
+		return fault.New(fault.Invalid, "a step has at most 100 years")
+	}
 	if s.Guest.Held() {
-		return fault.New(fault.Invalid, "it is stopped by the %s", s.Guest.Marks().Reason)
+		return fault.New(fault.Invalid, "it is stopped: %s", s.Guest.Marks().Reason)
 	}
 	ctx, cancel := context.WithTimeout(ctx, pingBudget)
 	defer cancel()

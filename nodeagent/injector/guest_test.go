@@ -57,6 +57,7 @@ func (r *rig) awaitBoots(want int) {
 }
 
 func TestGuestFaults(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.bootPair()
 	start := r.checkpoint()
@@ -196,6 +197,7 @@ func testFlip(r *rig, start *api.NodeImage) {
 }
 
 func TestGuestFaults_OutliveTheAgent(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.bootPair()
 	r.step("nobody comes back", func(r *rig) {

@@ -3,6 +3,7 @@ package injector_test
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -92,7 +93,7 @@ func newRig(t *testing.T) *rig {
 	if testing.Short() {
 		t.Skip("runs guests for several seconds")
 	}
-	r := &rig{t: t, cluster: fmt.Sprint("c", os.Getpid()), fence: &api.Fence{Store: 1, Token: 1}}
+	r := &rig{t: t, cluster: strings.ToLower("c" + rand.Text()[:8]), fence: &api.Fence{Store: 1, Token: 1}}
 	r.dir = r.tempDir("") // with a short path, for sockets
 	r.args = []string{"agent", r.dir, r.tempDir("/dev/shm"), nodeagenttest.FreeAddress(t), nodeagenttest.FreeAddress(t)}
 	_, err := repository.Create(t.Context(), repository.Config{Dir: filepath.Join(r.dir, "repository")})
@@ -122,9 +123,9 @@ func (r *rig) tempDir(parent string) string {
 }
 
 func (r *rig) close() {
-	if r.t.Failed() {
-		log, _ := os.ReadFile(filepath.Join(r.dir, "agent.log"))
-		r.t.Logf("the agent's log:\n%s", log)
+	log, _ := os.ReadFile(filepath.Join(r.dir, "agent.log"))
+	if r.t.Failed() || bytes.Contains(log, []byte("DATA RACE")) {
+		r.t.Errorf("the agent's log:\n%s", log)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), budget)
 	defer cancel()
