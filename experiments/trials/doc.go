@@ -11,6 +11,7 @@
 //   - Pause: Is the reported pause the silence that others see on the network?
 //   - Cut: Is each datagram sent before the cut found exactly once at its receiver, and none sent after it,
 //     even with a late node?
+//   - WireFaults: Do guests see exactly what each fault on the wire promises, and nothing after it?
 //   - Outside: Does a receiver outside get each datagram once with hold-until-durable, and some twice with
 //     allow?
 //   - Unrecorded: Do guests on bridges get a barrier, and no frame twice?
