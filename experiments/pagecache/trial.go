@@ -20,6 +20,7 @@ import (
 	"fermata/experiments/peer"
 	"fermata/experiments/result"
 	"fermata/imageio/vfs/faultfs"
+	"fermata/protocol/api"
 )
 
 const (
@@ -239,21 +240,16 @@ func (r *row) checkpoint(ctx context.Context, lab *labrun.Lab) error {
 	if err := lab.DeleteCheckpoints(ctx, name); err != nil {
 		return err
 	}
-	var taken struct {
-		Stored  float64 `json:"stored_bytes"`
-		Durable float64 `json:"durable_ms"`
-		Guests  [1]struct {
-			Disk   float64 `json:"disk_bytes"`
-			OnDisk float64 `json:"memory_on_disk_bytes"`
-		} `json:"guests"`
-	}
-	if err := lab.Command(ctx, io.Discard, &taken, "checkpoint", name, "--mode", "live", "--full", "-o", "json"); err != nil {
+	req := &api.CheckpointRequest{Cluster: name, Mode: api.CaptureMode_CAPTURE_MODE_LIVE, Full: true}
+	taken, err := lab.Checkpoint(ctx, req)
+	if err != nil {
 		return err
 	}
-	r.StoredMiB = append(r.StoredMiB, taken.Stored/mib)
-	r.DurableS = append(r.DurableS, taken.Durable/1e3)
-	r.OverlayMiB = append(r.OverlayMiB, taken.Guests[0].Disk/mib)
-	r.MemoryOnDiskMiB = append(r.MemoryOnDiskMiB, taken.Guests[0].OnDisk/mib)
+	g := taken.GetGuests()[0]
+	r.StoredMiB = append(r.StoredMiB, float64(taken.GetStoredBytes())/mib)
+	r.DurableS = append(r.DurableS, labrun.MS(taken.GetDurableUs())/1e3)
+	r.OverlayMiB = append(r.OverlayMiB, float64(g.GetDiskBytes())/mib)
+	r.MemoryOnDiskMiB = append(r.MemoryOnDiskMiB, float64(g.GetMemoryOnDiskBytes())/mib)
 	return nil
 }
 

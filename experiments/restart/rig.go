@@ -10,6 +10,8 @@ import (
 
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
+	"fermata/protocol/api"
 	"fermata/protocol/wait"
 	"fermata/vmm/qemu"
 )
@@ -67,11 +69,11 @@ func (x rig) prepare(
 	if err := x.awaitLines(ctx, cluster, app.Count); err != nil {
 		return "", err
 	}
-	var taken struct{ ID string }
-	if err := x.Command(ctx, io.Discard, &taken, "checkpoint", cluster, "-o", "json"); err != nil {
+	taken, err := x.Checkpoint(ctx, &api.CheckpointRequest{Cluster: cluster})
+	if err != nil {
 		return "", err
 	}
-	return taken.ID, x.fermata(ctx, "cluster", "stop", cluster)
+	return taken.GetId(), x.fermata(ctx, "cluster", "stop", cluster)
 }
 
 func (x rig) fermata(ctx context.Context, args ...string) error {
@@ -104,17 +106,14 @@ func (s series) timed(arm string, f step) step {
 // back returns a command that restores count guests of a cluster in one way. It ends when all have reported.
 func (x rig) back(cluster string, count int, way string, args ...string) step {
 	return func(ctx context.Context) error {
-		type report struct {
-			Loads []struct{ Guest, Way, Reason string }
-		}
 		var out struct {
-			report
-			Branches []report
+			printed.Restart
+			printed.Branches
 		}
 		if err := x.Command(ctx, io.Discard, &out, append(args, "-o", "json")...); err != nil {
 			return err
 		}
-		for _, b := range out.Branches {
+		for _, b := range out.Branches.Branches {
 			out.Loads = append(out.Loads, b.Loads...)
 		}
 		for _, load := range out.Loads {

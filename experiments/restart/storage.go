@@ -15,6 +15,7 @@ import (
 
 	"fermata/experiments/labrun"
 	"fermata/experiments/peer"
+	"fermata/experiments/printed"
 	"fermata/imageio/vfs"
 	"fermata/protocol/api"
 )
@@ -145,13 +146,10 @@ func (s storage) cycle(n *node) step {
 			s.costed(n, armEager, n.back(name, 1, api.WayEager, "restart", name, "--eager")),
 			n.do("checkpoints", "delete", n.checkpoint, "--yes"), n.do("repo", "prune", "--yes"), pause(settle),
 			s.costed(n, armFirst, func(ctx context.Context) error {
-				var taken struct {
-					ID     string
-					Stored int64 `json:"stored_bytes"`
-				}
+				var taken printed.Checkpoint
 				err := n.Command(ctx, io.Discard, &taken, "checkpoint", name, "--full", "-o", "json")
-				if n.checkpoint = taken.ID; err == nil && taken.Stored < s.bytes {
-					err = fmt.Errorf("%s has stored %d bytes, less than the ballast of %d", taken.ID, taken.Stored, s.bytes)
+				if n.checkpoint = taken.ID; err == nil && int64(taken.StoredBytes) < s.bytes {
+					err = fmt.Errorf("%s has stored %d bytes, less than the ballast of %d", taken.ID, taken.StoredBytes, s.bytes)
 				}
 				return err
 			}),

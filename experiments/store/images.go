@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
+	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
 
@@ -66,13 +67,11 @@ func takeImages(ctx context.Context, o options, dir string, note func(string, ..
 		if err := wait.For(ctx, o.work); err != nil {
 			return in, err
 		}
-		var taken struct {
-			Epoch uint64 `json:"epoch"`
-		}
-		if err := lab.Command(ctx, io.Discard, &taken, "checkpoint", clusterName, "-o", "json"); err != nil {
+		taken, err := lab.Checkpoint(ctx, &api.CheckpointRequest{Cluster: clusterName})
+		if err != nil {
 			return in, err
 		}
-		m, err := repo.Manifest(ctx, clusterName, taken.Epoch)
+		m, err := repo.Manifest(ctx, clusterName, taken.GetEpoch())
 		if err != nil {
 			return in, err
 		}
