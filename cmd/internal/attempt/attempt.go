@@ -257,7 +257,7 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 		case <-ctx.Done():
 			return Result{}, context.Cause(ctx)
 		case end := <-w.ended:
-			if fault.ClassOf(end.err) != fault.Denied {
+			if !a.isLost(ctx, end.err) {
 				return Result{Outcome: Finished, Status: end.status}, end.err
 			}
 			warning = Lost // the coordinator has noticed it first
@@ -292,6 +292,20 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			return a.paused(warning, w), nil
 		}
 	}
+}
+
+// isLost reports whether the watcher's error means that the job's processes have left its node. That ends the guests,
+// too, and the coordinator may miss them before the node has registered without the job.
+func (a *attempt) isLost(ctx context.Context, err error) bool {
+	if fault.ClassOf(err) == fault.Aborted {
+		ctx, cancel := context.WithTimeout(ctx, callBudget)
+		defer cancel()
+		err = a.call(ctx, func(conn Conn) error {
+			_, err := conn.ListClusters(ctx, &api.ListClustersRequest{}) // for this call, the coordinator asks the node
+			return err
+		})
+	}
+	return fault.ClassOf(err) == fault.Denied
 }
 
 // due returns when the last checkpoint must begin.
