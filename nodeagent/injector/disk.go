@@ -1,4 +1,180 @@
 package injector
 
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"fermata/nodeagent/sentry"
+	"fermata/protocol/fault"
+	"fermata/protocol/injection"
+	"fermata/vmm/qemu"
+	"fermata/vmm/qemu/disk"
+)
+
 // diskKinds are the kinds of faults that need the guest's disks.
-var diskKinds = map[string]guestKind{}
+var diskKinds = map[string]guestKind{
+	injection.DiskError: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
+	injection.DiskStall: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
+	injection.DiskSlow:  {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
+	injection.PowerCut:  {plan: planPowerCut, begin: beginDisks, later: cutPower, end: endDisks},
+}
+
+// diskEffects says what each of these kinds does to a disk, and which part of the disk it claims for that.
+var diskEffects = map[string]struct {
+	effect disk.Effect
+	claim  string
+}{
+	injection.DiskError: {disk.Fail, "errors"},
+	injection.DiskStall: {disk.Stall, "speed"},
+	injection.DiskSlow:  {disk.Slow, "speed"},
+	injection.PowerCut:  {disk.Watch, "power"},
+}
+
+// diskCount is what a strike has counted at one disk. Its State maps the names of the disks to these.
+type diskCount struct {
+	Since uint64 `json:"since"` // see disk.Disks.BeginFault
+	Hits  uint64 `json:"hits"`
+}
+
+// diskFaults returns the strike's fault for each disk that it selects.
+func (s *strike) diskFaults() (faults []disk.Fault) {
+	f := s.Fault
+	for _, d := range s.Guest.Machine.State().Config.Disks {
+		if d.Name == f.GetDisk() || f.GetDisk() == "" && !d.ReadOnly {
+			faults = append(faults, disk.Fault{
+				Disk: d.Name, Effect: diskEffects[f.GetKind()].effect, IO: disk.IO(f.GetIo()),
+				BytesPerSecond: f.GetBytesPerSecond(), IOPS: f.GetIops(),
+			})
+		}
+	}
+	return faults
+}
+
+func planDisks(ctx context.Context, s *strike) error {
+	switch name := s.Fault.GetDisk(); {
+	case len(s.diskFaults()) > 0:
+		return s.planDiskFaults(ctx)
+	case name != "":
+		return fault.New(fault.NotFound, "it has no disk %q", name)
+	default:
+		return fault.New(fault.Invalid, "it has no disk that it can write to")
+	}
+}
+
+func (s *strike) planDiskFaults(ctx context.Context) error {
+	if s.Guest.Machine.State().Config.Save == qemu.SaveMigrate { // a migration needs disks that can be flushed
+		return fault.New(fault.Invalid, "its QEMU lacks xen-save-devices-state, and could not save it during the fault")
+	}
+	faults := s.diskFaults()
+	for _, f := range faults {
+		s.Claims = append(s.Claims, fmt.Sprintf("%s of disk %s", diskEffects[s.Fault.GetKind()].claim, f.Disk))
+	}
+	if err := s.entry.ledger.refuseClaimed(s); err != nil { // it names the other fault, which QEMU cannot
+		return err
+	}
+	for _, f := range faults {
+		undo, err := s.Guest.Machine.Disks().PlanFault(ctx, f)
+		if err != nil {
+			return err
+		}
+		for _, call := range undo.Calls {
+			s.Undo.Commands = append(s.Undo.Commands, sentry.Do(call.Name, call.Arguments))
+		}
+		s.Undo.Files = append(s.Undo.Files, undo.Files...)
+	}
+	return nil
+}
+
+func beginDisks(ctx context.Context, s *strike) (err error) {
+	counts := map[string]diskCount{}
+	for _, f := range s.diskFaults() {
+		since, err := s.Guest.Machine.Disks().BeginFault(ctx, f)
+		if err != nil {
+			return err
+		}
+		counts[f.Disk] = diskCount{Since: since}
+	}
+	s.State, err = json.Marshal(counts)
+	return err
+}
+
+// countDisks keeps the last count of a disk whose fault a sentry has undone.
+func countDisks(ctx context.Context, s *strike) (err error) {
+	if s.State == nil { // it has not begun
+		return nil
+	}
+	counts := map[string]diskCount{}
+	if err := json.Unmarshal(s.State, &counts); err != nil {
+		return err
+	}
+	var sum uint64
+	for _, f := range s.diskFaults() {
+		c := counts[f.Disk]
+		hits, active, err := s.Guest.Machine.Disks().CountFault(ctx, f, c.Since)
+		if err != nil {
+			return err
+		}
+		if active {
+			c.Hits = hits
+		}
+		counts[f.Disk], sum = c, sum+c.Hits
+	}
+	s.Hits = sum
+	s.State, err = json.Marshal(counts)
+	return err
+}
+
+func endDisks(ctx context.Context, s *strike) error {
+	var errs []error
+	for _, f := range s.diskFaults() {
+		errs = append(errs, s.Guest.Machine.Disks().EndFault(ctx, f))
+	}
+	return errors.Join(errs...)
+}
+
+// repairDisks is endDisks for a strike that has nothing else to undo. Its Undo is coarser, and would also end the watch
+// that a stall shares with a power cut.
+func repairDisks(ctx context.Context, s *strike) error {
+	err := endDisks(ctx, s)
+	if err == nil {
+		s.Undo = sentry.Undo{}
+	}
+	return err
+}
+
+func planPowerCut(ctx context.Context, s *strike) error {
+	if err := s.planDown(ctx); err != nil || len(s.diskFaults()) == 0 {
+		return err
+	}
+	return s.planDiskFaults(ctx)
+}
+
+// cutPower takes the guest down, and then takes back the writes that it has not flushed.
+func cutPower(ctx context.Context, s *strike) error {
+	disks, faults := s.Guest.Machine.Disks(), s.diskFaults()
+	marks := make([]disk.Mark, len(faults))
+	for i, f := range faults {
+		var err error
+		if marks[i], err = disks.MarkPower(ctx, f.Disk); err != nil {
+			return err
+		}
+	}
+	var survives func() bool
+	if random := s.rand(); s.Fault.GetTorn() {
+		survives = func() bool { return random.IntN(2) == 0 }
+	}
+	return s.down(ctx, func(ctx context.Context) error {
+		s.Hits = 1
+		for i, f := range faults {
+			loss, err := disks.CutPower(ctx, marks[i], survives)
+			if err != nil {
+				return err
+			}
+			s.Details = append(s.Details, fmt.Sprintf("disk %s: %d of %d unflushed writes lost (%d bytes)",
+				f.Disk, loss.Writes, loss.Unflushed, loss.Bytes))
+		}
+		return nil
+	})
+}

@@ -1,0 +1,86 @@
+package injector_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"fermata/protocol/api"
+)
+
+// diskIO runs a command of qemu-io as a request of the guest busy.
+func (r *rig) diskIO(command string) {
+	r.t.Helper()
+	r.human("busy", fmt.Sprintf("qemu-io -d disk-data %q", command))
+}
+
+// noDiskTrace checks that no fault has left a node, a limit or a file.
+func (r *rig) noDiskTrace() {
+	r.t.Helper()
+	files, err := filepath.Glob(filepath.Join(r.machine("busy").Config.Dir, "*"))
+	r.must(err)
+	all := fmt.Sprint(r.human("busy", "info block"), r.human("busy", "info block -n"), files)
+	if regexp.MustCompile(`fermata-fault\d`).MatchString(all) {
+		r.t.Fatalf("a fault has left a trace in %s", all)
+	}
+}
+
+func (r *rig) awaitEnd(f *api.FaultState) {
+	r.t.Helper()
+	r.await("the end of "+f.GetId(), func() bool {
+		return slices.ContainsFunc(r.faults(), func(o *api.FaultState) bool { return o.Id == f.Id && !o.Active })
+	})
+}
+
+// TestDiskFaults_AcrossAgents lets the agent die during faults of a disk.
+func TestDiskFaults_AcrossAgents(t *testing.T) {
+	r := newRig(t)
+	image := filepath.Join(r.dir, "data.raw")
+	r.must(os.WriteFile(image, make([]byte, 1<<20), 0o644))
+	// The firmware would turn the write cache of a virtio-blk disk off.
+	data := &api.DiskSpec{Name: "data", Path: image, Format: "raw", Bus: "virtio-scsi"}
+	r.addGuest("busy", r.program()).Disks = []*api.DiskSpec{data}
+	r.create(&api.CreateGuestsRequest{})
+	r.counts()
+
+	// The next agent cuts the power during a stall that the first has begun.
+	stall := r.inject("disk-stall guests=busy for=1h")
+	r.diskIO("aio_write 0 64k")
+	r.endAgent(syscall.SIGKILL)
+	r.startAgent()
+	cut := r.inject("power-cut guests=busy for=1h torn=true")
+	r.await("the power to fail", func() bool { return r.faults()[1].GetHits() == 1 })
+	if got := fmt.Sprint(r.faults()[1].GetDetails()); r.runs("busy") || !strings.Contains(got, "1 of 1 unflushed") ||
+		strings.Contains(got, "(65536 bytes)") {
+		t.Errorf("%s, want a guest that is down, and a write that has lost some of its sectors", got)
+	}
+	r.faults(stall, cut)
+	r.await("the guest to boot", func() bool { return r.boots() == 2 })
+	r.noDiskTrace()
+
+	// A power cut that is cleared in time does nothing.
+	if f := r.faults(r.inject("power-cut guests=busy for=1h after=30m"))[2]; f.GetHits() != 0 || f.GetActive() {
+		t.Errorf("%v, want no hit", f)
+	}
+	r.noDiskTrace()
+
+	// Without an agent, the sentry lifts the limit. The next agent removes the nodes.
+	stall = r.inject("disk-stall guests=busy for=2s")
+	r.endAgent(syscall.SIGKILL)
+	r.await("the sentry to end", func() bool { return len(r.sentries()) == 0 })
+	if blocks := r.human("busy", "info block"); strings.Contains(blocks, "I/O throttling") {
+		t.Errorf("the disk is still stalled: %s", blocks)
+	}
+	r.startAgent()
+	r.awaitEnd(stall)
+	r.noDiskTrace()
+	r.noTrace()
+	if r.counts(); r.boots() != 2 {
+		t.Errorf("the guest has booted %d times, want twice", r.boots())
+	}
+}
