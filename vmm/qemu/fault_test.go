@@ -231,6 +231,7 @@ func (v *victim) wantCheckpoint(value byte, prepared, fixed func()) {
 func TestFault_GuestSees(t *testing.T) {
 	for name, drive := range map[string]disk.Drive{"virtio": disk.VirtioBlock, "scsi": disk.SCSIDisk} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel() // the guest mostly waits for its timer
 			v := newVictim(t, drive)
 			v.boot()
 			steps := []func(*victim){seesErrors, waitsForAStall, waitsForALimit}
