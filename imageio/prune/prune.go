@@ -2,6 +2,31 @@
 // packs that no checkpoint needs, and compacts packs that hold little live data.
 //
 // It may run on any node beside everything else, and it may be killed at any step.
+//
+// # Why a sweep is safe
+//
+// FORMAT.md has the steps W1 and W2 of a writer and S1 to S4 of a sweep, and the race between the two.
+//
+//   - Claims before outcomes. A claim is removed only after its round has an outcome. If a look does not find a
+//     claim that W2 relied on, the outcome existed before. The look reads outcomes second, so it sees this outcome.
+//     If that is a manifest, it names the pack itself.
+//   - Packs of the round itself. Their headers name the round. S1 reads outcomes after it has listed the packs. So
+//     for each listed pack, either the round had no outcome yet and the pack is kept, or S1 sees its manifest.
+//   - Several sweeps. A sweep first takes over packs that others have condemned, by renaming them to its own token.
+//     It removes only names with its own token, which exist only since its S2. So it condemned everything that it
+//     removes before its S3. If another sweep has taken a pack over, its old name no longer exists.
+//   - Killed at any point. A killed sweep leaves condemned packs. The next sweep takes them over and decides again.
+//     Until then, every reader finds a pack that a manifest needs under its condemned name.
+//   - Unreadable outcomes or claims may need any pack. The sweep stops before it removes a pack, and names the
+//     record.
+//   - Unreadable packs, with neither a readable header nor a readable trailer, cannot be assigned to a round. They
+//     are kept and reported.
+//
+// The rest is cleaning up. Unfinished packs, claims and temporary names are removed when their round has an
+// outcome; all of them name that round. If a writer is still working for an aborted round, it finds its file
+// missing and fails without doing harm.
+//
+// A sweep keeps only the names of packs in memory, and removes only whole packs.
 package prune
 
 import (

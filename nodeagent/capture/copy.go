@@ -11,6 +11,28 @@
 // Both take memory from the node's Budget. If a copy does not fit into it, the data is stored
 // directly from its source, and the guest stays paused until then. If the old content of pages does
 // not fit, a guest that writes waits until the page has been read.
+//
+// # Live capture in a round
+//
+// From the step prepare on, the kernel reports the first write to each page (userfaultfd; QEMU creates the
+// descriptor, and only the agent holds it). At save-memory, the agent copies the memory written since then or, if
+// that is too much, protects it again. From resume until persist has read a page, a write first saves the page's
+// old contents. Each vCPU gets a thread for these faults, up to 16. For a sequential writer, the step grows from 16
+// KiB to 2 MiB, and the agent saves the next 8 MiB ahead of it.
+//
+// The protection stays in place between rounds. A write lifts it from a chunk of 2 MiB, and the next round reads
+// only these chunks. A full checkpoint reads everything. So does an audit, which fails if a chunk has changed
+// without a recorded write.
+//
+// The kernel can drop a page's protection without notice, as when a balloon inflates. So the agent reads the page
+// tables while the guest runs. In anonymous memory, a loss before prepare counts as a write. Any other loss that
+// may affect the image fails the round. So does a balloon that inflates in shared memory, where pages stay
+// protected.
+//
+// If the agent dies, the kernel drops the protection and wakes the threads that wait for it. If the agent hangs,
+// the watchdog does the same (UFFDIO_UNREGISTER) after five seconds, or after the pause budget plus two seconds if
+// that is shorter. If the agent notices this before a round, the image is a full one. It checks again before it
+// declares an image complete, and otherwise fails the round.
 package capture
 
 import (

@@ -78,4 +78,84 @@
 //     was aborted, because a slow write may still arrive. It may conclude that only from a stored phase
 //     before COMMIT. If the round is in doubt, the successor creates the record of the abort, which makes the
 //     commit impossible.
+//
+// # The phases of a Lead
+//
+//	         Begin            all done        all done             all done
+//	(idle) ---------> PREPARE --------> CUT --------> PERSIST ---------------> COMMIT
+//	                     |               |               |                     | | |
+//	                     +---------------+---------------+  refused, nothing   | | | no answer
+//	                     | a member failed, the budget      written            | | | for a budget
+//	                     | ended, or the operator <----------------------------+ | v
+//	                     | cancelled: abort stored                               | ABORT <--- RecoverLead, in doubt
+//	RecoverLead -------> v                                                       v  |  |
+//	before COMMIT      FINISH <------- the repository says committed or aborted -+--+  | no answer for a budget:
+//	                     |                                                             | outcome unknown
+//	                     | every member told, or the budget ended                      |
+//	                     v                                                             v
+//	                   OVER: the round is forgotten if its outcome record is known to exist, else set aside
+//
+//	From every phase: Fenced ----> OVER, and the Lead does nothing more.
+//
+// The diagram does not show these rules:
+//
+//   - If a request for the outcome record fails before the record has its name, it has written nothing. If all
+//     requests ended that way, the round is not in doubt, and the stored abort decides.
+//   - A round is set aside by one etcd transaction, which removes it from the cluster's operation. If its abort was
+//     decided in etcd, settling it creates the outcome record, which frees the data that the round has stored. If
+//     it is in doubt, the repository's answer is the outcome, and the leader tells the members once.
+//   - Before a new checkpoint, the coordinator settles the rounds of that cluster that are set aside. A repository
+//     that cannot record their outcome cannot take a checkpoint either, so the checkpoint fails before it touches
+//     any guest.
+//   - While a member waits for its turn to persist, the coordinator repeats Cut. This tells the member that the
+//     round continues, and its answer shows whether it still takes part.
+//   - Cancel aborts the round in PREPARE, CUT and PERSIST. In COMMIT and ABORT it limits the wait for the
+//     repository to the finish budget.
+//
+// # The phases of a Member
+//
+//	              Prepare             prepared             Cut               every guest cut
+//	(any other) ---------> preparing ---------> prepared ------> cutting -----------------------> closing
+//	    ^                     |                    |                |                                |
+//	    |                     |                    |                |          state saved, and a    |
+//	    |                     |                    |                |          marker from everyone  v
+//	    |                     |                    |                |                              closed
+//	    |                     | failure,           | failure,       | failure, cut budget,           |
+//	    |                     | Finish(aborted)    | silence,       | Finish(aborted), newer round   | guests run
+//	    |                     |                    | Finish(ab.)    |    also from closing, closed   v
+//	    |                     v                    v                v                             resumed
+//	    |                   failed <------------ failed <------- failing                             |
+//	    |                     |        guests run                   ^                                | Persist
+//	    |                     |                                     | RecoverMember, from all        v
+//	    |     Finish(aborted) |                                       but idle, persisted,      persisting
+//	    |                     v                                       finished                       |
+//	    +----------------- finished <---------------------------- persisted <------------------------+
+//	                                  Finish(committed|aborted)               image durable
+//
+// The cut budget of a member is the pause budget. In a coloured cut, the skew budget is added. In phase closing,
+// every guest has passed its point, and the member waits for the saved state and for the markers that close its
+// channels. In a barrier cut the guests are still stopped, in a coloured cut they run again. Failures in resumed
+// and persisting also lead to failed. A member that has failed answers Prepare, Cut and Persist of the round with
+// failed, so the round can only abort.
+//
+// If the agent restarts between preparing and persisted, it gives up the round and lets its guests run. If the
+// journal cannot be written, the member does nothing that depends on it, sends no answer, and tries again at each
+// tick.
+//
+// When a newer round arrives, the older one has an outcome or is set aside. A member that has not persisted gives
+// up the older round. A member that has persisted but has not heard the outcome frees its memory and leaves the
+// repository alone (ForgetImage). Its next image does not build on an earlier one.
+//
+// # Budgets
+//
+// The Lead waits for the outcome record for the decide budget, and then asks for an abort. After another such
+// budget, the outcome is unknown and the round is set aside. It waits for acknowledgements of Finish for the finish
+// budget. A member that missed the outcome leaves the round when the next one begins.
+//
+// A member waits for its cut and the markers for its cut budget, and for the next call for the silence budget. A
+// round that is set aside and a member that has persisted wait without a limit.
+//
+// Each phase counts its budget from its own beginning, and prepare from the last progress of a member. The Lead's
+// cut budget must exceed that of the members. A member's silence budget must exceed the Lead's prepare and cut
+// budgets, which a coordinator checks when it starts.
 package round

@@ -10,9 +10,14 @@ import (
 // and ErrStaleEpoch belong to class stale, ErrBusy to class busy, and all others to
 // class invalid.
 var (
-	ErrFenced        = errors.New("coordinator has been replaced")
-	ErrStaleEpoch    = errors.New("epoch is over")
-	ErrBusy          = errors.New("member is leaving an older round")
+	// ErrFenced means that the token is smaller than the largest one seen, or that Prepare, Cut or Persist comes
+	// from a coordinator that did not begin the round.
+	ErrFenced = errors.New("coordinator has been replaced")
+	// ErrStaleEpoch means that the epoch is older than the member's.
+	ErrStaleEpoch = errors.New("epoch is over")
+	// ErrBusy means that guests are still stopped for an older round. The member is resuming them.
+	ErrBusy = errors.New("member is leaving an older round")
+	// ErrOutOfOrder means Cut without Prepare, or Persist without Cut.
 	ErrOutOfOrder    = errors.New("call does not fit the round's state")
 	ErrContradiction = errors.New("outcome contradicts the one known")
 	ErrNotMember     = errors.New("not a member of the round")
