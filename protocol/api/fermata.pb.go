@@ -565,6 +565,94 @@ func (Outside) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
+type CreateWebLinkRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateWebLinkRequest) Reset() {
+	*x = CreateWebLinkRequest{}
+	mi := &file_fermata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateWebLinkRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateWebLinkRequest) ProtoMessage() {}
+
+func (x *CreateWebLinkRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateWebLinkRequest.ProtoReflect.Descriptor instead.
+func (*CreateWebLinkRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{0}
+}
+
+type WebLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Url           string                 `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"` // contains a secret, which works once
+	ExpiresUnixNs int64                  `protobuf:"varint,2,opt,name=expires_unix_ns,json=expiresUnixNs,proto3" json:"expires_unix_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WebLink) Reset() {
+	*x = WebLink{}
+	mi := &file_fermata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WebLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WebLink) ProtoMessage() {}
+
+func (x *WebLink) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WebLink.ProtoReflect.Descriptor instead.
+func (*WebLink) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *WebLink) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *WebLink) GetExpiresUnixNs() int64 {
+	if x != nil {
+		return x.ExpiresUnixNs
+	}
+	return 0
+}
+
 // Job is one attempt of a batch job: the time from its launch until it ends or is requeued.
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -577,7 +665,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -589,7 +677,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -602,7 +690,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{0}
+	return file_fermata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Job) GetUid() uint32 {
@@ -643,7 +731,7 @@ type BeginAttemptRequest struct {
 
 func (x *BeginAttemptRequest) Reset() {
 	*x = BeginAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -655,7 +743,7 @@ func (x *BeginAttemptRequest) String() string {
 func (*BeginAttemptRequest) ProtoMessage() {}
 
 func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -668,7 +756,7 @@ func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginAttemptRequest.ProtoReflect.Descriptor instead.
 func (*BeginAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *BeginAttemptRequest) GetKey() string {
@@ -729,7 +817,7 @@ type EndAttemptRequest struct {
 
 func (x *EndAttemptRequest) Reset() {
 	*x = EndAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +829,7 @@ func (x *EndAttemptRequest) String() string {
 func (*EndAttemptRequest) ProtoMessage() {}
 
 func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +842,7 @@ func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptRequest.ProtoReflect.Descriptor instead.
 func (*EndAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EndAttemptRequest) GetFinished() bool {
@@ -772,7 +860,7 @@ type EndAttemptReply struct {
 
 func (x *EndAttemptReply) Reset() {
 	*x = EndAttemptReply{}
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +872,7 @@ func (x *EndAttemptReply) String() string {
 func (*EndAttemptReply) ProtoMessage() {}
 
 func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +885,7 @@ func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
 func (*EndAttemptReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{5}
 }
 
 type EndJobRequest struct {
@@ -811,7 +899,7 @@ type EndJobRequest struct {
 
 func (x *EndJobRequest) Reset() {
 	*x = EndJobRequest{}
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +911,7 @@ func (x *EndJobRequest) String() string {
 func (*EndJobRequest) ProtoMessage() {}
 
 func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +924,7 @@ func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobRequest.ProtoReflect.Descriptor instead.
 func (*EndJobRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndJobRequest) GetJob() *Job {
@@ -869,7 +957,7 @@ type EndJobReply struct {
 
 func (x *EndJobReply) Reset() {
 	*x = EndJobReply{}
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +969,7 @@ func (x *EndJobReply) String() string {
 func (*EndJobReply) ProtoMessage() {}
 
 func (x *EndJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +982,7 @@ func (x *EndJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobReply.ProtoReflect.Descriptor instead.
 func (*EndJobReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndJobReply) GetCluster() string {
@@ -913,7 +1001,7 @@ type CreateClusterRequest struct {
 
 func (x *CreateClusterRequest) Reset() {
 	*x = CreateClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -925,7 +1013,7 @@ func (x *CreateClusterRequest) String() string {
 func (*CreateClusterRequest) ProtoMessage() {}
 
 func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -938,7 +1026,7 @@ func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateClusterRequest.ProtoReflect.Descriptor instead.
 func (*CreateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateClusterRequest) GetSpecYaml() []byte {
@@ -956,7 +1044,7 @@ type ListClustersRequest struct {
 
 func (x *ListClustersRequest) Reset() {
 	*x = ListClustersRequest{}
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -968,7 +1056,7 @@ func (x *ListClustersRequest) String() string {
 func (*ListClustersRequest) ProtoMessage() {}
 
 func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -981,7 +1069,7 @@ func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersRequest.ProtoReflect.Descriptor instead.
 func (*ListClustersRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 type ListClustersReply struct {
@@ -993,7 +1081,7 @@ type ListClustersReply struct {
 
 func (x *ListClustersReply) Reset() {
 	*x = ListClustersReply{}
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1005,7 +1093,7 @@ func (x *ListClustersReply) String() string {
 func (*ListClustersReply) ProtoMessage() {}
 
 func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1018,7 +1106,7 @@ func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersReply.ProtoReflect.Descriptor instead.
 func (*ListClustersReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListClustersReply) GetClusters() []*Cluster {
@@ -1037,7 +1125,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1137,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1150,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{9}
+	return file_fermata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -1088,7 +1176,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1188,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1201,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{10}
+	return file_fermata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -1160,7 +1248,7 @@ type MemoryArrival struct {
 
 func (x *MemoryArrival) Reset() {
 	*x = MemoryArrival{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1260,7 @@ func (x *MemoryArrival) String() string {
 func (*MemoryArrival) ProtoMessage() {}
 
 func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1273,7 @@ func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
 func (*MemoryArrival) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MemoryArrival) GetMissingBytes() uint64 {
@@ -1251,7 +1339,7 @@ type GuestLoad struct {
 
 func (x *GuestLoad) Reset() {
 	*x = GuestLoad{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1263,7 +1351,7 @@ func (x *GuestLoad) String() string {
 func (*GuestLoad) ProtoMessage() {}
 
 func (x *GuestLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1276,7 +1364,7 @@ func (x *GuestLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
 func (*GuestLoad) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GuestLoad) GetGuest() string {
@@ -1325,7 +1413,7 @@ type StepTime struct {
 
 func (x *StepTime) Reset() {
 	*x = StepTime{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1337,7 +1425,7 @@ func (x *StepTime) String() string {
 func (*StepTime) ProtoMessage() {}
 
 func (x *StepTime) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1350,7 +1438,7 @@ func (x *StepTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
 func (*StepTime) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StepTime) GetStep() string {
@@ -1377,7 +1465,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1389,7 +1477,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1402,7 +1490,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -1428,7 +1516,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1528,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1541,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -1471,7 +1559,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1571,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1584,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 type SetScheduleRequest struct {
@@ -1509,7 +1597,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1609,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1622,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -1564,7 +1652,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1664,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1677,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -1627,7 +1715,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1639,7 +1727,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1652,7 +1740,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -1708,7 +1796,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1808,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1821,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -1809,7 +1897,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +1909,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +1922,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -1867,7 +1955,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +1967,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +1980,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -1953,7 +2041,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1965,7 +2053,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1978,7 +2066,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -2060,7 +2148,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2160,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2173,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -2160,7 +2248,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2260,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2273,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -2203,7 +2291,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2303,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2316,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 type ListCheckpointsRequest struct {
@@ -2240,7 +2328,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2252,7 +2340,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2265,7 +2353,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -2284,7 +2372,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2384,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2397,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -2328,7 +2416,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2340,7 +2428,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2353,7 +2441,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -2372,7 +2460,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2472,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2485,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -2416,7 +2504,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2516,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2529,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -2460,7 +2548,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2560,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2573,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -2514,7 +2602,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2614,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2627,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -2637,7 +2725,7 @@ type BranchRequest struct {
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2737,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2750,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -2736,7 +2824,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2836,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2849,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 type ListNodesReply struct {
@@ -2773,7 +2861,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2873,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +2886,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -2817,7 +2905,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2829,7 +2917,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2842,7 +2930,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -2863,7 +2951,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +2963,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +2976,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -2922,7 +3010,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3022,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3035,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -2974,7 +3062,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2986,7 +3074,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2999,7 +3087,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -3027,7 +3115,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3127,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3140,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -3085,7 +3173,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3185,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3198,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -3128,7 +3216,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3140,7 +3228,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3153,7 +3241,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 type ReadHistoryRequest struct {
@@ -3168,7 +3256,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3180,7 +3268,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3193,7 +3281,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -3234,7 +3322,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3246,7 +3334,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3259,7 +3347,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -3293,7 +3381,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3305,7 +3393,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3318,7 +3406,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -3397,7 +3485,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3497,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3510,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Operation) GetId() string {
@@ -3512,7 +3600,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3524,7 +3612,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3537,7 +3625,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3563,7 +3651,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3575,7 +3663,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3588,7 +3676,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3608,7 +3696,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3620,7 +3708,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3633,7 +3721,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -3659,7 +3747,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +3759,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +3772,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -3706,7 +3794,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3718,7 +3806,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3731,7 +3819,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -3772,7 +3860,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3784,7 +3872,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3797,7 +3885,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3824,7 +3912,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3924,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3937,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -3875,7 +3963,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3975,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3900,7 +3988,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -3922,7 +4010,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3934,7 +4022,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3947,7 +4035,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -3979,7 +4067,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3991,7 +4079,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4004,7 +4092,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4061,7 +4149,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4161,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4174,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -4146,7 +4234,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4158,7 +4246,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4259,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Fault) GetKind() string {
@@ -4353,7 +4441,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4453,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4466,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Link) GetFrom() string {
@@ -4414,7 +4502,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4426,7 +4514,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4439,7 +4527,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Injection) GetId() string {
@@ -4524,7 +4612,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4624,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4637,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -4589,7 +4677,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4601,7 +4689,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4614,7 +4702,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -4634,7 +4722,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +4734,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4747,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -4686,7 +4774,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4786,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4799,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -4738,7 +4826,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4750,7 +4838,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4763,7 +4851,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -4791,7 +4879,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +4891,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +4904,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -4855,7 +4943,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +4955,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +4968,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -4957,7 +5045,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4969,7 +5057,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4982,7 +5070,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Event) GetStep() string {
@@ -5136,7 +5224,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5148,7 +5236,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5161,7 +5249,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Cluster) GetName() string {
@@ -5287,7 +5375,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5387,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5400,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -5455,7 +5543,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5555,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5568,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NICStatus) GetName() string {
@@ -5619,7 +5707,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5719,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5732,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -5900,7 +5988,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5912,7 +6000,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5925,7 +6013,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestReport) GetName() string {
@@ -6244,7 +6332,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6256,7 +6344,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6269,7 +6357,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DiskReport) GetName() string {
@@ -6342,7 +6430,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6354,7 +6442,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6367,7 +6455,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -6495,7 +6583,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6595,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6608,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -6574,7 +6662,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6586,7 +6674,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6599,7 +6687,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -6655,7 +6743,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6667,7 +6755,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6680,7 +6768,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Damage) GetObject() string {
@@ -6740,7 +6828,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6752,7 +6840,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6765,7 +6853,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -6963,7 +7051,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6975,7 +7063,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6988,7 +7076,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -7033,7 +7121,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7045,7 +7133,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7058,7 +7146,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Processor) GetAccel() string {
@@ -7108,7 +7196,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7120,7 +7208,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7133,7 +7221,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -7170,7 +7258,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7182,7 +7270,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7195,7 +7283,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -7242,7 +7330,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7254,7 +7342,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7267,7 +7355,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -7331,7 +7419,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7343,7 +7431,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7356,7 +7444,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -7392,7 +7480,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7404,7 +7492,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7417,7 +7505,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -7457,7 +7545,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7469,7 +7557,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7482,7 +7570,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -7553,7 +7641,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7565,7 +7653,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7578,7 +7666,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -7610,7 +7698,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7622,7 +7710,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7635,7 +7723,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -7672,7 +7760,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7684,7 +7772,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7697,7 +7785,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -7735,7 +7823,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +7835,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +7848,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -7785,7 +7873,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7797,7 +7885,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7810,7 +7898,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 type BeginFaultRequest struct {
@@ -7832,7 +7920,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +7932,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +7945,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -7935,7 +8023,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7947,7 +8035,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7960,7 +8048,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -7998,7 +8086,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8098,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8111,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FaultState) GetId() string {
@@ -8072,7 +8160,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8084,7 +8172,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8097,7 +8185,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8130,7 +8218,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8230,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8243,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8205,7 +8293,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8217,7 +8305,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8230,7 +8318,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -8435,7 +8523,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8447,7 +8535,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8460,7 +8548,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -8504,7 +8592,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8516,7 +8604,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8529,7 +8617,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -8572,7 +8660,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8584,7 +8672,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8597,7 +8685,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *User) GetUid() uint32 {
@@ -8635,7 +8723,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8647,7 +8735,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8660,7 +8748,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -8709,7 +8797,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8721,7 +8809,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8734,7 +8822,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -8786,7 +8874,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8798,7 +8886,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8811,7 +8899,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -8920,7 +9008,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8932,7 +9020,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8945,7 +9033,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NICSpec) GetName() string {
@@ -8997,7 +9085,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9009,7 +9097,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9022,7 +9110,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Peer) GetNode() string {
@@ -9057,7 +9145,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9069,7 +9157,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9082,7 +9170,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9129,7 +9217,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9141,7 +9229,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9154,7 +9242,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -9284,7 +9372,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9296,7 +9384,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9309,7 +9397,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -9344,7 +9432,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9356,7 +9444,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9369,7 +9457,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -9413,7 +9501,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9425,7 +9513,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9438,7 +9526,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -9524,7 +9612,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9536,7 +9624,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9549,7 +9637,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -9583,7 +9671,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9595,7 +9683,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9608,7 +9696,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -9634,7 +9722,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9646,7 +9734,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9659,7 +9747,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -9679,7 +9767,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9691,7 +9779,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9704,7 +9792,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -9730,7 +9818,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9742,7 +9830,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9755,7 +9843,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -9775,7 +9863,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9787,7 +9875,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9800,7 +9888,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -9825,7 +9913,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9837,7 +9925,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9850,7 +9938,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -9865,7 +9953,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9877,7 +9965,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9890,7 +9978,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -9940,7 +10028,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9952,7 +10040,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9965,7 +10053,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10070,7 +10158,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10170,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10095,7 +10183,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10132,7 +10220,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10144,7 +10232,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10157,7 +10245,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10189,7 +10277,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10289,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10302,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 type PersistRoundRequest struct {
@@ -10226,7 +10314,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10238,7 +10326,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10251,7 +10339,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -10272,7 +10360,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10284,7 +10372,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10297,7 +10385,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -10337,7 +10425,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10349,7 +10437,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10362,7 +10450,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -10438,7 +10526,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10450,7 +10538,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10463,7 +10551,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -10543,7 +10631,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10555,7 +10643,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10568,7 +10656,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -10621,7 +10709,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10633,7 +10721,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10646,7 +10734,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -10701,7 +10789,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +10801,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10726,7 +10814,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -10751,7 +10839,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10763,7 +10851,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10776,7 +10864,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 var File_fermata_proto protoreflect.FileDescriptor
@@ -10784,7 +10872,11 @@ var File_fermata_proto protoreflect.FileDescriptor
 const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"\rfermata.proto\x12\n" +
-	"fermata.v1\"A\n" +
+	"fermata.v1\"\x16\n" +
+	"\x14CreateWebLinkRequest\"C\n" +
+	"\aWebLink\x12\x10\n" +
+	"\x03url\x18\x01 \x01(\tR\x03url\x12&\n" +
+	"\x0fexpires_unix_ns\x18\x02 \x01(\x03R\rexpiresUnixNs\"A\n" +
 	"\x03Job\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
@@ -11750,7 +11842,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xb6\x14\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xfe\x14\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -11792,7 +11884,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
-	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
+	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply\x12F\n" +
+	"\rCreateWebLink\x12 .fermata.v1.CreateWebLinkRequest\x1a\x13.fermata.v1.WebLink2N\n" +
 	"\bRegistry\x12B\n" +
 	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xb6\t\n" +
 	"\x04Node\x12=\n" +
@@ -11830,7 +11923,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -11842,378 +11935,382 @@ var file_fermata_proto_goTypes = []any{
 	(GuestState)(0),                 // 7: fermata.v1.GuestState
 	(GuestEnding)(0),                // 8: fermata.v1.GuestEnding
 	(Outside)(0),                    // 9: fermata.v1.Outside
-	(*Job)(nil),                     // 10: fermata.v1.Job
-	(*BeginAttemptRequest)(nil),     // 11: fermata.v1.BeginAttemptRequest
-	(*EndAttemptRequest)(nil),       // 12: fermata.v1.EndAttemptRequest
-	(*EndAttemptReply)(nil),         // 13: fermata.v1.EndAttemptReply
-	(*EndJobRequest)(nil),           // 14: fermata.v1.EndJobRequest
-	(*EndJobReply)(nil),             // 15: fermata.v1.EndJobReply
-	(*CreateClusterRequest)(nil),    // 16: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 17: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 18: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 19: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 20: fermata.v1.StartClusterRequest
-	(*MemoryArrival)(nil),           // 21: fermata.v1.MemoryArrival
-	(*GuestLoad)(nil),               // 22: fermata.v1.GuestLoad
-	(*StepTime)(nil),                // 23: fermata.v1.StepTime
-	(*StopClusterRequest)(nil),      // 24: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 25: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 26: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 27: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 28: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 29: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 30: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 31: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 32: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 33: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 34: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 35: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 36: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 37: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 38: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 39: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 40: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 41: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 42: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 43: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 44: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 45: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 46: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 47: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 48: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 49: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 50: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 51: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 52: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 53: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 54: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 55: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 56: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 57: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 58: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 59: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 60: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 61: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 62: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 63: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 64: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 65: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 66: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 67: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 68: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 69: fermata.v1.Fault
-	(*Link)(nil),                    // 70: fermata.v1.Link
-	(*Injection)(nil),               // 71: fermata.v1.Injection
-	(*InjectRequest)(nil),           // 72: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 73: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 74: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 75: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 76: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 77: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 78: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 79: fermata.v1.Event
-	(*Cluster)(nil),                 // 80: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 81: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 82: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 83: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 84: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 85: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 86: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 87: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 88: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 89: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 90: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 91: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 92: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 93: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 94: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 95: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 96: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 97: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 98: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 99: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 100: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 101: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 102: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 103: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 104: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 105: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 106: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 107: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 108: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 109: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 110: fermata.v1.CloudInit
-	(*Topology)(nil),                // 111: fermata.v1.Topology
-	(*User)(nil),                    // 112: fermata.v1.User
-	(*GuestHooks)(nil),              // 113: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 114: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 115: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 116: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 117: fermata.v1.Peer
-	(*PeerCard)(nil),                // 118: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 119: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 120: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 121: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 122: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 123: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 124: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 125: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 126: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 127: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 128: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 129: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 130: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 131: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 132: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 133: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 134: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 135: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 136: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 137: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 138: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 139: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 140: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 141: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 142: fermata.v1.FinishRoundReply
-	nil,                             // 143: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 144: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 145: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 146: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 147: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*CreateWebLinkRequest)(nil),    // 10: fermata.v1.CreateWebLinkRequest
+	(*WebLink)(nil),                 // 11: fermata.v1.WebLink
+	(*Job)(nil),                     // 12: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 13: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 14: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 15: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 16: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 17: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 18: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 19: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 20: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 21: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 22: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 23: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 24: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 25: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 26: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 27: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 28: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 29: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 30: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 31: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 32: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 33: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 34: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 35: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 36: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 37: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 38: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 39: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 40: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 41: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 42: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 43: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 44: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 45: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 46: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 47: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 48: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 49: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 50: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 51: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 52: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 53: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 54: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 55: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 56: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 57: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 58: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 59: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 60: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 61: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 62: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 63: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 64: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 65: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 66: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 67: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 68: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 69: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 70: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 71: fermata.v1.Fault
+	(*Link)(nil),                    // 72: fermata.v1.Link
+	(*Injection)(nil),               // 73: fermata.v1.Injection
+	(*InjectRequest)(nil),           // 74: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 75: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 76: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 77: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 78: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 79: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 80: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 81: fermata.v1.Event
+	(*Cluster)(nil),                 // 82: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 83: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 84: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 85: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 86: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 87: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 88: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 89: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 90: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 91: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 92: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 93: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 94: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 95: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 96: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 97: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 98: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 99: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 100: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 101: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 102: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 103: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 104: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 105: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 106: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 107: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 108: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 109: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 110: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 111: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 112: fermata.v1.CloudInit
+	(*Topology)(nil),                // 113: fermata.v1.Topology
+	(*User)(nil),                    // 114: fermata.v1.User
+	(*GuestHooks)(nil),              // 115: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 116: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 117: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 118: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 119: fermata.v1.Peer
+	(*PeerCard)(nil),                // 120: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 121: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 122: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 123: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 124: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 125: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 126: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 127: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 128: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 129: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 130: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 131: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 132: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 133: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 134: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 135: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 136: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 137: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 138: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 139: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 140: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 141: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 142: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 143: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 144: fermata.v1.FinishRoundReply
+	nil,                             // 145: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 146: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 147: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 148: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 149: fermata.v1.NodeInfo.JobMemoryBytesEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	10,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	80,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	143, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	82,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	145, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	21,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
-	28,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	29,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	28,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	32,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	32,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	31,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	30,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	34,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	34,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
 	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	83,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	144, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	85,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	146, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	145, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	147, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	90,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	51,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	56,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	57,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	92,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	58,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	59,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	57,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	67,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	114, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	69,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	70,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	69,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	71,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	78,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	80,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	83,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	86,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	88,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	50,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	59,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	69,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	116, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	71,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	72,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	71,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	73,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	80,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	82,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	85,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	88,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	90,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	52,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	81,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	98,  // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	81,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	30,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	83,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	100, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	83,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	32,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	33,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	10,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
 	7,   // 46: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	82,  // 47: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	84,  // 47: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 48: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	21,  // 49: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	146, // 50: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	84,  // 51: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	23,  // 49: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	148, // 50: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	86,  // 51: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	3,   // 52: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	85,  // 53: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	87,  // 54: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	23,  // 55: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	22,  // 56: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	85,  // 57: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	89,  // 58: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	81,  // 59: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	98,  // 60: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	91,  // 61: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	10,  // 62: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	147, // 63: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	92,  // 64: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	93,  // 65: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	87,  // 53: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	89,  // 54: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 55: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 56: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	87,  // 57: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	91,  // 58: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	83,  // 59: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	100, // 60: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	93,  // 61: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 62: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	149, // 63: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	94,  // 64: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	95,  // 65: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
 	9,   // 66: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
 	9,   // 67: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	96,  // 68: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	97,  // 69: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	94,  // 70: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	90,  // 71: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	102, // 72: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	101, // 73: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	101, // 74: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	102, // 75: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	102, // 76: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	69,  // 77: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	70,  // 78: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	105, // 79: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	71,  // 80: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	71,  // 81: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	102, // 82: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	106, // 83: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	115, // 84: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	116, // 85: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	114, // 86: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	113, // 87: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	10,  // 88: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	112, // 89: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	111, // 90: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	110, // 91: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	140, // 92: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	118, // 93: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	102, // 94: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	109, // 95: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	117, // 96: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	138, // 97: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	94,  // 98: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	95,  // 99: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	98,  // 68: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	99,  // 69: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	96,  // 70: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	92,  // 71: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	104, // 72: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	103, // 73: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	103, // 74: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	104, // 75: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	104, // 76: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	71,  // 77: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	72,  // 78: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	107, // 79: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	73,  // 80: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	73,  // 81: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	104, // 82: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	108, // 83: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	117, // 84: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	118, // 85: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	116, // 86: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	115, // 87: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 88: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	114, // 89: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	113, // 90: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	112, // 91: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	142, // 92: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	120, // 93: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	104, // 94: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	111, // 95: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	119, // 96: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	140, // 97: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	96,  // 98: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	97,  // 99: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
 	0,   // 100: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
 	2,   // 101: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
 	1,   // 102: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	119, // 103: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	123, // 104: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	22,  // 105: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	102, // 106: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	102, // 107: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	81,  // 108: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	102, // 109: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	102, // 110: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	130, // 111: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	121, // 103: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	125, // 104: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 105: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	104, // 106: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	104, // 107: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 108: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	104, // 109: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	104, // 110: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	132, // 111: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
 	4,   // 112: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 113: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	130, // 114: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	130, // 115: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	137, // 116: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	138, // 117: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	84,  // 118: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	140, // 119: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	114, // 120: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	139, // 121: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	123, // 122: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	130, // 123: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	16,  // 124: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	17,  // 125: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	19,  // 126: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	20,  // 127: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	24,  // 128: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	25,  // 129: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	27,  // 130: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	31,  // 131: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	34,  // 132: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	34,  // 133: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	35,  // 134: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	37,  // 135: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	39,  // 136: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	40,  // 137: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	41,  // 138: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	43,  // 139: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	44,  // 140: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	45,  // 141: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	47,  // 142: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	48,  // 143: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	49,  // 144: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	52,  // 145: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	54,  // 146: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	58,  // 147: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	60,  // 148: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	61,  // 149: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	62,  // 150: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	64,  // 151: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 152: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	66,  // 153: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	72,  // 154: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	73,  // 155: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	74,  // 156: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	11,  // 157: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	12,  // 158: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	14,  // 159: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	99,  // 160: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	103, // 161: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	120, // 162: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	119, // 163: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	124, // 164: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	126, // 165: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	128, // 166: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	62,  // 167: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	64,  // 168: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 169: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	66,  // 170: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	104, // 171: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	107, // 172: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	131, // 173: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	133, // 174: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	135, // 175: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	141, // 176: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	80,  // 177: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	18,  // 178: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	80,  // 179: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	79,  // 180: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	79,  // 181: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	26,  // 182: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	80,  // 183: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	80,  // 184: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	79,  // 185: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	57,  // 186: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	36,  // 187: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	38,  // 188: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	83,  // 189: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	79,  // 190: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	42,  // 191: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	79,  // 192: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	79,  // 193: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	46,  // 194: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	90,  // 195: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	90,  // 196: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	79,  // 197: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	53,  // 198: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	55,  // 199: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	59,  // 200: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	57,  // 201: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	57,  // 202: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	63,  // 203: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	65,  // 204: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	77,  // 205: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	68,  // 206: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	71,  // 207: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	75,  // 208: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	75,  // 209: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	79,  // 210: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	13,  // 211: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	15,  // 212: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	100, // 213: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	90,  // 214: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	121, // 215: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	122, // 216: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	125, // 217: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	127, // 218: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	129, // 219: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	63,  // 220: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	65,  // 221: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	77,  // 222: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	68,  // 223: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	106, // 224: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	108, // 225: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	132, // 226: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	134, // 227: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	136, // 228: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	142, // 229: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	177, // [177:230] is the sub-list for method output_type
-	124, // [124:177] is the sub-list for method input_type
+	132, // 114: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	132, // 115: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	139, // 116: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	140, // 117: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	86,  // 118: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	142, // 119: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	116, // 120: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	141, // 121: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	125, // 122: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	132, // 123: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	18,  // 124: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 125: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 126: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 127: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 128: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 129: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 130: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 131: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 132: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 133: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 134: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 135: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 136: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 137: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 138: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	45,  // 139: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 140: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 141: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 142: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 143: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 144: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 145: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 146: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	60,  // 147: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	62,  // 148: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	63,  // 149: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	64,  // 150: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	66,  // 151: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 152: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	68,  // 153: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	74,  // 154: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	75,  // 155: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	76,  // 156: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 157: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 158: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 159: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 160: fermata.v1.Operator.CreateWebLink:input_type -> fermata.v1.CreateWebLinkRequest
+	101, // 161: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	105, // 162: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	122, // 163: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	121, // 164: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	126, // 165: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	128, // 166: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	130, // 167: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	64,  // 168: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	66,  // 169: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 170: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	68,  // 171: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	106, // 172: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	109, // 173: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	133, // 174: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	135, // 175: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	137, // 176: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	143, // 177: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	82,  // 178: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 179: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	82,  // 180: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	81,  // 181: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	81,  // 182: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 183: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	82,  // 184: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	82,  // 185: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	81,  // 186: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	59,  // 187: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 188: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 189: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	85,  // 190: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	81,  // 191: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 192: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	81,  // 193: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	81,  // 194: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 195: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	92,  // 196: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	92,  // 197: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	81,  // 198: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 199: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 200: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	61,  // 201: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	59,  // 202: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	59,  // 203: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	65,  // 204: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	67,  // 205: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	79,  // 206: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	70,  // 207: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	73,  // 208: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	77,  // 209: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	77,  // 210: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	81,  // 211: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 212: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 213: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 214: fermata.v1.Operator.CreateWebLink:output_type -> fermata.v1.WebLink
+	102, // 215: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	92,  // 216: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	123, // 217: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	124, // 218: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	127, // 219: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	129, // 220: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	131, // 221: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	65,  // 222: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	67,  // 223: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	79,  // 224: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	70,  // 225: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	108, // 226: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	110, // 227: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	134, // 228: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	136, // 229: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	138, // 230: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	144, // 231: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	178, // [178:232] is the sub-list for method output_type
+	124, // [124:178] is the sub-list for method input_type
 	124, // [124:124] is the sub-list for extension type_name
 	124, // [124:124] is the sub-list for extension extendee
 	0,   // [0:124] is the sub-list for field type_name
@@ -12224,8 +12321,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[24].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[69].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[26].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[71].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -12238,7 +12335,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   138,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
