@@ -19,6 +19,7 @@ import (
 	"fermata/nodeagent/gateway"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/lifecycle"
+	"fermata/nodeagent/tier"
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
 	"fermata/vmm/qemu"
@@ -41,6 +42,8 @@ type Config struct {
 	// RepositoryKey returns the repository's key; the agent calls it whenever it opens the
 	// repository. Default: Repository.Key.
 	RepositoryKey func(ctx context.Context) (*seal.Key, error)
+
+	Tier tier.Settings // where the node keeps transient checkpoints. Default: nowhere
 
 	Listen          string // required: host:port of the Node service
 	Advertise       string // address at which others reach the Node service. Default: Listen
@@ -232,7 +235,7 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf("bridges: %s: %q cannot be the name of a bridge", name, device))
 		}
 	}
-	errs = append(errs, c.checkMemory(), c.Gateway.Validate())
+	errs = append(errs, c.checkMemory(), c.Gateway.Validate(), c.Tier.Validate())
 	if err := c.GuestMemory.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("guest_memory: %w", err))
 	}

@@ -11,6 +11,7 @@
 //	wire        connects guests to each other and to the outside world
 //	guest       knows the guests and monitors their state
 //	hostfile    opens the files of this node that specifications name
+//	tier        keeps transient checkpoints, and drains them
 //	storage     opens the repository
 //
 // They use these packages:

@@ -4,6 +4,7 @@
 // Rules, without clocks or I/O:
 //
 //	round       a round as two state machines; round/roundsim runs them through random schedules
+//	tier        which transient checkpoints exist, who keeps them, and for how long
 //	cut         what happens to a frame during a cut
 //	fencing     when a node without a lease isolates its guests, and how long a restart waits for that
 //	outside     the policies for frames that leave a cluster

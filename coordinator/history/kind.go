@@ -21,11 +21,12 @@ const (
 	Drain            = "drain"
 	Forget           = "forget"
 	Inject           = "inject"
+	DrainCheckpoint  = "drain-checkpoint"
 )
 
 var operationKinds = []string{
 	Create, Delete, Start, Stop, Checkpoint, Restart, Recovery, Policy, Verify, Scrub, DeleteCheckpoint, Retention,
-	Cordon, Uncordon, Drain, Forget, Inject,
+	Cordon, Uncordon, Drain, Forget, Inject, DrainCheckpoint,
 }
 
 // The entry for the end of an operation has the operation's kind, followed by one of these.
@@ -50,6 +51,8 @@ const (
 	PurgeNear         = "purge-near" // the site may soon purge files that checkpoints need
 	CheckpointMissed  = "checkpoint-missed"
 	RecoveryNeeded    = "recovery-needed" // an operator has to decide
+	Unprotected       = "unprotected"     // transient checkpoints cannot be taken
+	Protected         = "protected"       // they can be taken again
 	CrashLoop         = "crash-loop"
 	RecoveryAbandoned = "recovery-abandoned" // for another reason than a crash loop
 )
@@ -59,6 +62,7 @@ func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
 		GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned, FaultEnded,
+		Unprotected, Protected,
 	}
 	for _, k := range operationKinds {
 		kinds = append(kinds, k+Done, k+Failed)

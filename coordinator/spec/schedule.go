@@ -23,6 +23,8 @@ type Schedule struct {
 	// interval, or LearnMTBF.
 	MTBF time.Duration
 	Keep prune.Retention // applied after each automatic checkpoint
+	// Transient is the time between transient checkpoints. With them, Every is the time between drains.
+	Transient Interval
 }
 
 // Interval is the time between automatic checkpoints: Never, Auto or a duration.
@@ -74,6 +76,8 @@ const (
 	minMTBF     = time.Minute
 	maxMTBF     = 10 * 365 * 24 * time.Hour
 	maxKept     = 1 << 20 // of each kind
+
+	minTransient = 50 * time.Millisecond // ten pauses
 )
 
 // fileSchedule is the canonical form of a Schedule.
@@ -81,6 +85,8 @@ type fileSchedule struct {
 	Every string        `yaml:"every"`
 	MTBF  string        `yaml:"mtbf,omitempty"`
 	Keep  fileRetention `yaml:"keep,omitempty"`
+
+	Transient string `yaml:"transient,omitempty"`
 }
 
 type fileRetention struct {
@@ -99,17 +105,25 @@ func fileScheduleOf(s Schedule) *fileSchedule {
 	}
 	return &fileSchedule{Every: s.Every.String(), MTBF: mtbfText(s.MTBF), Keep: fileRetention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
-	}}
+	}, Transient: s.transientText()}
+}
+
+// transientText is empty for Never, so that earlier versions can read the schedule.
+func (s Schedule) transientText() string {
+	if s.Transient == Never {
+		return ""
+	}
+	return s.Transient.String()
 }
 
 func decodeSchedule(at place) Schedule {
-	f, ok := at.fields("every", "mtbf", "keep")
+	f, ok := at.fields("every", "mtbf", "keep", "transient")
 	if !ok {
 		return Schedule{}
 	}
 	s := Schedule{MTBF: DefaultMTBF}
 	if p, given := f["every"]; given {
-		s.Every = p.interval()
+		s.Every = p.interval(minInterval)
 	} else {
 		missing(at, "every")
 	}
@@ -118,6 +132,9 @@ func decodeSchedule(at place) Schedule {
 	}
 	if p, given := f["keep"]; given {
 		s.Keep = decodeRetention(p)
+	}
+	if p, given := f["transient"]; given {
+		s.Transient = p.interval(minTransient)
 	}
 	return s
 }
@@ -129,7 +146,7 @@ func (p place) mtbf() time.Duration {
 	return p.duration(minMTBF, maxMTBF)
 }
 
-func (p place) interval() Interval {
+func (p place) interval(least time.Duration) Interval {
 	s, ok := p.text()
 	switch _, err := typed.Duration(s); {
 	case !ok, strings.EqualFold(s, never):
@@ -140,7 +157,7 @@ func (p place) interval() Interval {
 		p.problem("%s is not an interval (such as 5m, auto or never)", clip(s))
 		return Never
 	}
-	return Interval(p.duration(minInterval, maxInterval))
+	return Interval(p.duration(least, maxInterval))
 }
 
 func decodeRetention(at place) (keep prune.Retention) {
@@ -160,7 +177,7 @@ func decodeRetention(at place) (keep prune.Retention) {
 func (s Schedule) API() *api.CheckpointSchedule {
 	return &api.CheckpointSchedule{Every: s.Every.String(), Mtbf: mtbfText(cmp.Or(s.MTBF, DefaultMTBF)), Keep: &api.Retention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
-	}}
+	}, Transient: s.transientText()}
 }
 
 // ScheduleOf checks a schedule that an operator has sent. The rules are those for
@@ -169,7 +186,7 @@ func ScheduleOf(m *api.CheckpointSchedule) (s Schedule, err error) {
 	keep := m.GetKeep()
 	err = decodeSent(fileSchedule{Every: m.GetEvery(), MTBF: m.GetMtbf(), Keep: fileRetention{
 		Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled(),
-	}}, func(at place) { s = decodeSchedule(at) })
+	}, Transient: m.GetTransient()}, func(at place) { s = decodeSchedule(at) })
 	return s, err
 }
 

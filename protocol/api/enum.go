@@ -23,6 +23,8 @@ var (
 		outside.Drop:  Outside_OUTSIDE_DROP,
 		outside.Allow: Outside_OUTSIDE_ALLOW,
 		outside.Hold:  Outside_OUTSIDE_HOLD_UNTIL_DURABLE,
+
+		outside.HoldReplicated: Outside_OUTSIDE_HOLD_UNTIL_REPLICATED,
 	}
 	fencings = []Fencing{
 		fencing.Off:     Fencing_FENCING_OFF,

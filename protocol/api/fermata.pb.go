@@ -516,10 +516,11 @@ func (GuestEnding) EnumDescriptor() ([]byte, []int) {
 type Outside int32
 
 const (
-	Outside_OUTSIDE_UNSPECIFIED        Outside = 0
-	Outside_OUTSIDE_DROP               Outside = 1
-	Outside_OUTSIDE_ALLOW              Outside = 2
-	Outside_OUTSIDE_HOLD_UNTIL_DURABLE Outside = 3 // hold each frame until a checkpoint that covers it is committed
+	Outside_OUTSIDE_UNSPECIFIED           Outside = 0
+	Outside_OUTSIDE_DROP                  Outside = 1
+	Outside_OUTSIDE_ALLOW                 Outside = 2
+	Outside_OUTSIDE_HOLD_UNTIL_DURABLE    Outside = 3 // hold each frame until a checkpoint that covers it is committed
+	Outside_OUTSIDE_HOLD_UNTIL_REPLICATED Outside = 4 // likewise, but a transient checkpoint suffices
 )
 
 // Enum value maps for Outside.
@@ -529,12 +530,14 @@ var (
 		1: "OUTSIDE_DROP",
 		2: "OUTSIDE_ALLOW",
 		3: "OUTSIDE_HOLD_UNTIL_DURABLE",
+		4: "OUTSIDE_HOLD_UNTIL_REPLICATED",
 	}
 	Outside_value = map[string]int32{
-		"OUTSIDE_UNSPECIFIED":        0,
-		"OUTSIDE_DROP":               1,
-		"OUTSIDE_ALLOW":              2,
-		"OUTSIDE_HOLD_UNTIL_DURABLE": 3,
+		"OUTSIDE_UNSPECIFIED":           0,
+		"OUTSIDE_DROP":                  1,
+		"OUTSIDE_ALLOW":                 2,
+		"OUTSIDE_HOLD_UNTIL_DURABLE":    3,
+		"OUTSIDE_HOLD_UNTIL_REPLICATED": 4,
 	}
 )
 
@@ -1646,6 +1649,7 @@ type CheckpointSchedule struct {
 	Every         string                 `protobuf:"bytes,1,opt,name=every,proto3" json:"every,omitempty"` // "never", "auto" or an interval such as "5m"
 	Mtbf          string                 `protobuf:"bytes,2,opt,name=mtbf,proto3" json:"mtbf,omitempty"`   // mean time between failures for "auto", such as "24h", or "learn"; empty: the default
 	Keep          *Retention             `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	Transient     string                 `protobuf:"bytes,4,opt,name=transient,proto3" json:"transient,omitempty"` // like every, for transient checkpoints; empty: never
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1699,6 +1703,13 @@ func (x *CheckpointSchedule) GetKeep() *Retention {
 		return x.Keep
 	}
 	return nil
+}
+
+func (x *CheckpointSchedule) GetTransient() string {
+	if x != nil {
+		return x.Transient
+	}
+	return ""
 }
 
 // Retention says which checkpoints are kept. Without a rule, all are.
@@ -2142,8 +2153,11 @@ type CheckpointRequest struct {
 	// If the cost model says that it will not be, the request fails with class deadline, and no round
 	// begins. A round that has begun is not aborted at that time. 0: no limit.
 	FinishByUnixNs int64 `protobuf:"varint,9,opt,name=finish_by_unix_ns,json=finishByUnixNs,proto3" json:"finish_by_unix_ns,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// transient returns as soon as the checkpoint is in the tiers of the nodes and their partners. If the tiers cannot
+	// take it, the checkpoint is a stable one, and has a warning that says why.
+	Transient     bool `protobuf:"varint,10,opt,name=transient,proto3" json:"transient,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckpointRequest) Reset() {
@@ -2237,6 +2251,13 @@ func (x *CheckpointRequest) GetFinishByUnixNs() int64 {
 		return x.FinishByUnixNs
 	}
 	return 0
+}
+
+func (x *CheckpointRequest) GetTransient() bool {
+	if x != nil {
+		return x.Transient
+	}
+	return false
 }
 
 type CancelCheckpointRequest struct {
@@ -5218,6 +5239,7 @@ type Cluster struct {
 	Recovery       *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	Job            *Job            `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`                                                  // that has the cluster, or had it last; absent if the cluster belongs to no job
 	JobEndedUnixNs int64           `protobuf:"varint,14,opt,name=job_ended_unix_ns,json=jobEndedUnixNs,proto3" json:"job_ended_unix_ns,omitempty"` // 0 while that job runs
+	Tier           *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                // absent unless the cluster has transient checkpoints, or a schedule for them
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5348,6 +5370,13 @@ func (x *Cluster) GetJobEndedUnixNs() int64 {
 		return x.JobEndedUnixNs
 	}
 	return 0
+}
+
+func (x *Cluster) GetTier() *TierStatus {
+	if x != nil {
+		return x.Tier
+	}
+	return nil
 }
 
 type GuestStatus struct {
@@ -5701,6 +5730,7 @@ type Checkpoint struct {
 	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                    // networks that are bridges of the nodes, so their frames are not recorded
 	EstimateUs    uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
 	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // problems that did not abort the checkpoint
+	Level         string   `protobuf:"bytes,27,opt,name=level,proto3" json:"level,omitempty"`                              // "transient" if it is only in the tiers of nodes; empty: it is stable, in the repository
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5915,6 +5945,13 @@ func (x *Checkpoint) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *Checkpoint) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
 }
 
 // GuestReport describes how one guest was captured in a checkpoint.
@@ -6424,6 +6461,7 @@ type RestartReport struct {
 	Steps            []*StepTime  `protobuf:"bytes,30,rep,name=steps,proto3" json:"steps,omitempty"`                                               // what restart_us consists of, in order
 	ResidentUs       uint64       `protobuf:"varint,31,opt,name=resident_us,json=residentUs,proto3" json:"resident_us,omitempty"`                  // from the request until all memory was on the nodes; 0: that was not awaited
 	Loads            []*GuestLoad `protobuf:"bytes,32,rep,name=loads,proto3" json:"loads,omitempty"`
+	Level            string       `protobuf:"bytes,33,opt,name=level,proto3" json:"level,omitempty"` // as in Checkpoint
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6568,6 +6606,13 @@ func (x *RestartReport) GetLoads() []*GuestLoad {
 		return x.Loads
 	}
 	return nil
+}
+
+func (x *RestartReport) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
 }
 
 type Assignment struct {
@@ -6822,6 +6867,7 @@ type NodeInfo struct {
 	JobMemoryBytes map[string]uint64 `protobuf:"bytes,24,rep,name=job_memory_bytes,json=jobMemoryBytes,proto3" json:"job_memory_bytes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by the ID of a job: its limit on this node, if it has one
 	NumaNodes      uint32            `protobuf:"varint,25,opt,name=numa_nodes,json=numaNodes,proto3" json:"numa_nodes,omitempty"`                                                                                            // NUMA nodes with processors and memory; 0: the agent is too old to report it
 	HugePageBytes  uint64            `protobuf:"varint,26,opt,name=huge_page_bytes,json=hugePageBytes,proto3" json:"huge_page_bytes,omitempty"`                                                                              // size of the huge pages that guests can have; 0: there are none
+	Tier           *NodeTier         `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`                                                                                                                        // absent if the node has no tier, and holds nothing of other tiers
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7036,6 +7082,13 @@ func (x *NodeInfo) GetHugePageBytes() uint64 {
 		return x.HugePageBytes
 	}
 	return 0
+}
+
+func (x *NodeInfo) GetTier() *NodeTier {
+	if x != nil {
+		return x.Tier
+	}
+	return nil
 }
 
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
@@ -7692,6 +7745,7 @@ type RegisterReply struct {
 	// withheld lists the clusters that are being replaced, or have been. The reply does not renew the
 	// lease for their earlier incarnations.
 	Withheld      []*SupersededIncarnation `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty"`
+	TierKeeps     []*TierKeep              `protobuf:"bytes,4,rep,name=tier_keeps,json=tierKeeps,proto3" json:"tier_keeps,omitempty"` // for the clusters in NodeTier.newest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7743,6 +7797,13 @@ func (x *RegisterReply) GetSuperseded() []*SupersededIncarnation {
 func (x *RegisterReply) GetWithheld() []*SupersededIncarnation {
 	if x != nil {
 		return x.Withheld
+	}
+	return nil
+}
+
+func (x *RegisterReply) GetTierKeeps() []*TierKeep {
+	if x != nil {
+		return x.TierKeeps
 	}
 	return nil
 }
@@ -10020,8 +10081,9 @@ type PrepareRoundRequest struct {
 	// leaves_out says that the peers that nodes does not name are lost, and that all their guests have powered off.
 	LeavesOut bool `protobuf:"varint,11,opt,name=leaves_out,json=leavesOut,proto3" json:"leaves_out,omitempty"`
 	// report_after_ms asks for an answer after this time even if the guests are not ready yet; see preparing. 0: never.
-	ReportAfterMs  uint64 `protobuf:"varint,20,opt,name=report_after_ms,json=reportAfterMs,proto3" json:"report_after_ms,omitempty"`
-	GuestTimeoutMs uint64 `protobuf:"varint,21,opt,name=guest_timeout_ms,json=guestTimeoutMs,proto3" json:"guest_timeout_ms,omitempty"` // see the specification's key; mode auto keeps its pause far below it; 0: none
+	ReportAfterMs  uint64          `protobuf:"varint,20,opt,name=report_after_ms,json=reportAfterMs,proto3" json:"report_after_ms,omitempty"`
+	GuestTimeoutMs uint64          `protobuf:"varint,21,opt,name=guest_timeout_ms,json=guestTimeoutMs,proto3" json:"guest_timeout_ms,omitempty"` // see the specification's key; mode auto keeps its pause far below it; 0: none
+	Transient      *TransientRound `protobuf:"bytes,22,opt,name=transient,proto3" json:"transient,omitempty"`                                    // absent: the round writes to the repository
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10145,6 +10207,13 @@ func (x *PrepareRoundRequest) GetGuestTimeoutMs() uint64 {
 		return x.GuestTimeoutMs
 	}
 	return 0
+}
+
+func (x *PrepareRoundRequest) GetTransient() *TransientRound {
+	if x != nil {
+		return x.Transient
+	}
+	return nil
 }
 
 type PrepareRoundReply struct {
@@ -10419,6 +10488,8 @@ type NodeImage struct {
 	NewUniqueBytes uint64                 `protobuf:"varint,5,opt,name=new_unique_bytes,json=newUniqueBytes,proto3" json:"new_unique_bytes,omitempty"` // non-zero pages that this node has stored for the first time
 	Reports        []*GuestReport         `protobuf:"bytes,6,rep,name=reports,proto3" json:"reports,omitempty"`
 	QemuVersion    string                 `protobuf:"bytes,7,opt,name=qemu_version,json=qemuVersion,proto3" json:"qemu_version,omitempty"`
+	TierBytes      uint64                 `protobuf:"varint,8,opt,name=tier_bytes,json=tierBytes,proto3" json:"tier_bytes,omitempty"` // size of those packs that are in the tier
+	Crowded        bool                   `protobuf:"varint,9,opt,name=crowded,proto3" json:"crowded,omitempty"`                      // the node or its partner asks for a drain, to make room
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -10500,6 +10571,20 @@ func (x *NodeImage) GetQemuVersion() string {
 		return x.QemuVersion
 	}
 	return ""
+}
+
+func (x *NodeImage) GetTierBytes() uint64 {
+	if x != nil {
+		return x.TierBytes
+	}
+	return 0
+}
+
+func (x *NodeImage) GetCrowded() bool {
+	if x != nil {
+		return x.Crowded
+	}
+	return false
 }
 
 type GuestImage struct {
@@ -10867,6 +10952,1070 @@ func (*FinishRoundReply) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
+type DrainCheckpointRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainCheckpointRequest) Reset() {
+	*x = DrainCheckpointRequest{}
+	mi := &file_fermata_proto_msgTypes[135]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainCheckpointRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainCheckpointRequest) ProtoMessage() {}
+
+func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[135]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
+func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{135}
+}
+
+func (x *DrainCheckpointRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+// TierStatus says how the tiers protect a cluster.
+type TierStatus struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	NewestId       string                 `protobuf:"bytes,1,opt,name=newest_id,json=newestId,proto3" json:"newest_id,omitempty"`                                                           // of the newest transient checkpoint; empty: none is newer than the newest stable one
+	NewestUnixNs   int64                  `protobuf:"varint,2,opt,name=newest_unix_ns,json=newestUnixNs,proto3" json:"newest_unix_ns,omitempty"`                                            // when it was begun
+	IntervalMs     uint64                 `protobuf:"varint,3,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`                                                    // between two transient checkpoints, also for "auto"; 0: none are scheduled
+	CostUs         uint64                 `protobuf:"varint,4,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`                                                                // how long one takes until it is replicated, on average
+	UndrainedBytes uint64                 `protobuf:"varint,5,opt,name=undrained_bytes,json=undrainedBytes,proto3" json:"undrained_bytes,omitempty"`                                        // at most so much would a drain have to write
+	DrainingId     string                 `protobuf:"bytes,6,opt,name=draining_id,json=drainingId,proto3" json:"draining_id,omitempty"`                                                     // the checkpoint that is being drained, if any
+	Unprotected    string                 `protobuf:"bytes,7,opt,name=unprotected,proto3" json:"unprotected,omitempty"`                                                                     // why the loss of one node may cost more work than the interval; empty: it does not
+	Partners       map[string]string      `protobuf:"bytes,8,rep,name=partners,proto3" json:"partners,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by node with guests: the node that has the second copy
+	DrainProblem   string                 `protobuf:"bytes,9,opt,name=drain_problem,json=drainProblem,proto3" json:"drain_problem,omitempty"`                                               // why the latest drain has failed; empty: it has not
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *TierStatus) Reset() {
+	*x = TierStatus{}
+	mi := &file_fermata_proto_msgTypes[136]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierStatus) ProtoMessage() {}
+
+func (x *TierStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[136]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
+func (*TierStatus) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{136}
+}
+
+func (x *TierStatus) GetNewestId() string {
+	if x != nil {
+		return x.NewestId
+	}
+	return ""
+}
+
+func (x *TierStatus) GetNewestUnixNs() int64 {
+	if x != nil {
+		return x.NewestUnixNs
+	}
+	return 0
+}
+
+func (x *TierStatus) GetIntervalMs() uint64 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
+func (x *TierStatus) GetCostUs() uint64 {
+	if x != nil {
+		return x.CostUs
+	}
+	return 0
+}
+
+func (x *TierStatus) GetUndrainedBytes() uint64 {
+	if x != nil {
+		return x.UndrainedBytes
+	}
+	return 0
+}
+
+func (x *TierStatus) GetDrainingId() string {
+	if x != nil {
+		return x.DrainingId
+	}
+	return ""
+}
+
+func (x *TierStatus) GetUnprotected() string {
+	if x != nil {
+		return x.Unprotected
+	}
+	return ""
+}
+
+func (x *TierStatus) GetPartners() map[string]string {
+	if x != nil {
+		return x.Partners
+	}
+	return nil
+}
+
+func (x *TierStatus) GetDrainProblem() string {
+	if x != nil {
+		return x.DrainProblem
+	}
+	return ""
+}
+
+// NodeTier describes the tier of a node.
+type NodeTier struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           string                 `protobuf:"bytes,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	SizeBytes     uint64                 `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // 0: the node has no tier of its own, and only holds copies for a restart
+	UsedBytes     uint64                 `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	FailureGroup  string                 `protobuf:"bytes,4,opt,name=failure_group,json=failureGroup,proto3" json:"failure_group,omitempty"`
+	Problem       string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`                                                                          // why it cannot be used; empty: it can
+	Newest        map[string]uint64      `protobuf:"bytes,6,rep,name=newest,proto3" json:"newest,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by cluster: the highest epoch of which it holds a part
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeTier) Reset() {
+	*x = NodeTier{}
+	mi := &file_fermata_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeTier) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeTier) ProtoMessage() {}
+
+func (x *NodeTier) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
+func (*NodeTier) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{137}
+}
+
+func (x *NodeTier) GetDir() string {
+	if x != nil {
+		return x.Dir
+	}
+	return ""
+}
+
+func (x *NodeTier) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *NodeTier) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *NodeTier) GetFailureGroup() string {
+	if x != nil {
+		return x.FailureGroup
+	}
+	return ""
+}
+
+func (x *NodeTier) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *NodeTier) GetNewest() map[string]uint64 {
+	if x != nil {
+		return x.Newest
+	}
+	return nil
+}
+
+// TierKeep says which parts of a cluster a node must keep.
+type TierKeep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`         // those of this epoch and later ones
+	Draining      uint64                 `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"` // and those of this epoch
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierKeep) Reset() {
+	*x = TierKeep{}
+	mi := &file_fermata_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierKeep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierKeep) ProtoMessage() {}
+
+func (x *TierKeep) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
+func (*TierKeep) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{138}
+}
+
+func (x *TierKeep) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *TierKeep) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *TierKeep) GetDraining() uint64 {
+	if x != nil {
+		return x.Draining
+	}
+	return 0
+}
+
+// TransientRound says that a round writes to the tier.
+type TransientRound struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BegunUnixNs   int64                  `protobuf:"varint,1,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"` // see TransientID
+	Base          uint64                 `protobuf:"varint,2,opt,name=base,proto3" json:"base,omitempty"`                                    // epoch of the only stable checkpoint on which the images may build
+	Keep          *TierKeep              `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
+	Partner       *TierHolder            `protobuf:"bytes,4,opt,name=partner,proto3" json:"partner,omitempty"`
+	Releases      bool                   `protobuf:"varint,5,opt,name=releases,proto3" json:"releases,omitempty"` // its commit lets held frames leave the cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransientRound) Reset() {
+	*x = TransientRound{}
+	mi := &file_fermata_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransientRound) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransientRound) ProtoMessage() {}
+
+func (x *TransientRound) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
+func (*TransientRound) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{139}
+}
+
+func (x *TransientRound) GetBegunUnixNs() int64 {
+	if x != nil {
+		return x.BegunUnixNs
+	}
+	return 0
+}
+
+func (x *TransientRound) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
+}
+
+func (x *TransientRound) GetKeep() *TierKeep {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+func (x *TransientRound) GetPartner() *TierHolder {
+	if x != nil {
+		return x.Partner
+	}
+	return nil
+}
+
+func (x *TransientRound) GetReleases() bool {
+	if x != nil {
+		return x.Releases
+	}
+	return false
+}
+
+// TransientID names a transient checkpoint.
+type TransientID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	BegunUnixNs   int64                  `protobuf:"varint,3,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"` // tells it from a checkpoint with the same epoch in a store that was lost
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TransientID) Reset() {
+	*x = TransientID{}
+	mi := &file_fermata_proto_msgTypes[140]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TransientID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TransientID) ProtoMessage() {}
+
+func (x *TransientID) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[140]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
+func (*TransientID) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{140}
+}
+
+func (x *TransientID) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *TransientID) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *TransientID) GetBegunUnixNs() int64 {
+	if x != nil {
+		return x.BegunUnixNs
+	}
+	return 0
+}
+
+type TierHolder struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // of its Node service
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierHolder) Reset() {
+	*x = TierHolder{}
+	mi := &file_fermata_proto_msgTypes[141]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierHolder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierHolder) ProtoMessage() {}
+
+func (x *TierHolder) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[141]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
+func (*TierHolder) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{141}
+}
+
+func (x *TierHolder) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *TierHolder) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// TierPart is what the guests of one node contribute to a transient checkpoint.
+type TierPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *TransientID           `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`   // on which the guests ran
+	Packs         []*TierPack            `protobuf:"bytes,3,rep,name=packs,proto3" json:"packs,omitempty"` // all packs outside the repository that the images need
+	Image         []byte                 `protobuf:"bytes,4,opt,name=image,proto3" json:"image,omitempty"` // a NodeImage, encrypted like a manifest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierPart) Reset() {
+	*x = TierPart{}
+	mi := &file_fermata_proto_msgTypes[142]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierPart) ProtoMessage() {}
+
+func (x *TierPart) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[142]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
+func (*TierPart) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{142}
+}
+
+func (x *TierPart) GetId() *TransientID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *TierPart) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *TierPart) GetPacks() []*TierPack {
+	if x != nil {
+		return x.Packs
+	}
+	return nil
+}
+
+func (x *TierPart) GetImage() []byte {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+type TierPack struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            []byte                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	SizeBytes     uint64                 `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Crc32C        uint32                 `protobuf:"fixed32,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // of the whole file
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TierPack) Reset() {
+	*x = TierPack{}
+	mi := &file_fermata_proto_msgTypes[143]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TierPack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TierPack) ProtoMessage() {}
+
+func (x *TierPack) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[143]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
+func (*TierPack) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{143}
+}
+
+func (x *TierPack) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *TierPack) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *TierPack) GetCrc32C() uint32 {
+	if x != nil {
+		return x.Crc32C
+	}
+	return 0
+}
+
+type ListPartsReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Parts         []*ListedPart          `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPartsReply) Reset() {
+	*x = ListPartsReply{}
+	mi := &file_fermata_proto_msgTypes[144]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPartsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPartsReply) ProtoMessage() {}
+
+func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[144]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
+func (*ListPartsReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{144}
+}
+
+func (x *ListPartsReply) GetParts() []*ListedPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+type ListedPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Part          *TierPart              `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
+	Image         *NodeImage             `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"` // that of the part, decrypted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedPart) Reset() {
+	*x = ListedPart{}
+	mi := &file_fermata_proto_msgTypes[145]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedPart) ProtoMessage() {}
+
+func (x *ListedPart) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[145]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
+func (*ListedPart) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{145}
+}
+
+func (x *ListedPart) GetPart() *TierPart {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
+func (x *ListedPart) GetImage() *NodeImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+// HeldPart is a part with the nodes that have a copy.
+type HeldPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Part          *TierPart              `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
+	Holders       []*TierHolder          `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldPart) Reset() {
+	*x = HeldPart{}
+	mi := &file_fermata_proto_msgTypes[146]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldPart) ProtoMessage() {}
+
+func (x *HeldPart) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[146]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
+func (*HeldPart) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{146}
+}
+
+func (x *HeldPart) GetPart() *TierPart {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
+func (x *HeldPart) GetHolders() []*TierHolder {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+type StagePartsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Parts         []*HeldPart            `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StagePartsRequest) Reset() {
+	*x = StagePartsRequest{}
+	mi := &file_fermata_proto_msgTypes[147]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StagePartsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StagePartsRequest) ProtoMessage() {}
+
+func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[147]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
+func (*StagePartsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{147}
+}
+
+func (x *StagePartsRequest) GetParts() []*HeldPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+type DrainPartRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Part          *HeldPart              `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
+	Base          uint64                 `protobuf:"varint,2,opt,name=base,proto3" json:"base,omitempty"` // see TransientRound
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainPartRequest) Reset() {
+	*x = DrainPartRequest{}
+	mi := &file_fermata_proto_msgTypes[148]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainPartRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainPartRequest) ProtoMessage() {}
+
+func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[148]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
+func (*DrainPartRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{148}
+}
+
+func (x *DrainPartRequest) GetPart() *HeldPart {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
+func (x *DrainPartRequest) GetBase() uint64 {
+	if x != nil {
+		return x.Base
+	}
+	return 0
+}
+
+type TrimTierReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrimTierReply) Reset() {
+	*x = TrimTierReply{}
+	mi := &file_fermata_proto_msgTypes[149]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrimTierReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrimTierReply) ProtoMessage() {}
+
+func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[149]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
+func (*TrimTierReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{149}
+}
+
+type KeepPartRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Part          *TierPart              `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
+	Keep          *TierKeep              `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	Chunk         *PackChunk             `protobuf:"bytes,3,opt,name=chunk,proto3" json:"chunk,omitempty"` // the chunks of a pack follow each other
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepPartRequest) Reset() {
+	*x = KeepPartRequest{}
+	mi := &file_fermata_proto_msgTypes[150]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepPartRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepPartRequest) ProtoMessage() {}
+
+func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[150]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
+func (*KeepPartRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{150}
+}
+
+func (x *KeepPartRequest) GetPart() *TierPart {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
+func (x *KeepPartRequest) GetKeep() *TierKeep {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+func (x *KeepPartRequest) GetChunk() *PackChunk {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+type KeepPartReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// missing lists the packs of the part that the node lacks. Unless it is empty, the node has not kept the part.
+	Missing       [][]byte `protobuf:"bytes,1,rep,name=missing,proto3" json:"missing,omitempty"`
+	Crowded       bool     `protobuf:"varint,2,opt,name=crowded,proto3" json:"crowded,omitempty"` // see NodeImage
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepPartReply) Reset() {
+	*x = KeepPartReply{}
+	mi := &file_fermata_proto_msgTypes[151]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepPartReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepPartReply) ProtoMessage() {}
+
+func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[151]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
+func (*KeepPartReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{151}
+}
+
+func (x *KeepPartReply) GetMissing() [][]byte {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *KeepPartReply) GetCrowded() bool {
+	if x != nil {
+		return x.Crowded
+	}
+	return false
+}
+
+type PackChunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pack          []byte                 `protobuf:"bytes,1,opt,name=pack,proto3" json:"pack,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PackChunk) Reset() {
+	*x = PackChunk{}
+	mi := &file_fermata_proto_msgTypes[152]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PackChunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PackChunk) ProtoMessage() {}
+
+func (x *PackChunk) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[152]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
+func (*PackChunk) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{152}
+}
+
+func (x *PackChunk) GetPack() []byte {
+	if x != nil {
+		return x.Pack
+	}
+	return nil
+}
+
+func (x *PackChunk) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 var File_fermata_proto protoreflect.FileDescriptor
 
 const file_fermata_proto_rawDesc = "" +
@@ -10941,11 +12090,12 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12DeleteClusterReply\"j\n" +
 	"\x12SetScheduleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12:\n" +
-	"\bschedule\x18\x02 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\"i\n" +
+	"\bschedule\x18\x02 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\"\x87\x01\n" +
 	"\x12CheckpointSchedule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\tR\x05every\x12\x12\n" +
 	"\x04mtbf\x18\x02 \x01(\tR\x04mtbf\x12)\n" +
-	"\x04keep\x18\x03 \x01(\v2\x15.fermata.v1.RetentionR\x04keep\"\x81\x01\n" +
+	"\x04keep\x18\x03 \x01(\v2\x15.fermata.v1.RetentionR\x04keep\x12\x1c\n" +
+	"\ttransient\x18\x04 \x01(\tR\ttransient\"\x81\x01\n" +
 	"\tRetention\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\rR\x04last\x12\x16\n" +
 	"\x06hourly\x18\x02 \x01(\rR\x06hourly\x12\x14\n" +
@@ -10984,7 +12134,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1a\n" +
 	"\battempts\x18\x06 \x01(\rR\battempts\x12 \n" +
 	"\fnext_unix_ns\x18\a \x01(\x03R\n" +
-	"nextUnixNs\"\xbf\x02\n" +
+	"nextUnixNs\"\xdd\x02\n" +
 	"\x11CheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12)\n" +
@@ -10995,7 +12145,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03cut\x18\a \x01(\x0e2\x0f.fermata.v1.CutH\x00R\x03cut\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12)\n" +
-	"\x11finish_by_unix_ns\x18\t \x01(\x03R\x0efinishByUnixNsB\x06\n" +
+	"\x11finish_by_unix_ns\x18\t \x01(\x03R\x0efinishByUnixNs\x12\x1c\n" +
+	"\ttransient\x18\n" +
+	" \x01(\bR\ttransientB\x06\n" +
 	"\x04_cut\"3\n" +
 	"\x17CancelCheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"\x17\n" +
@@ -11230,7 +12382,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\xd9\x04\n" +
+	"\x06result\"\x85\x05\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -11246,7 +12398,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\rdesired_state\x18\v \x01(\x0e2\x18.fermata.v1.ClusterStateR\fdesiredState\x126\n" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
-	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\"\xa6\x04\n" +
+	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\x12*\n" +
+	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\"\xa6\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -11287,7 +12440,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xd0\x06\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe6\x06\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -11323,7 +12476,8 @@ const file_fermata_proto_rawDesc = "" +
 	"unrecorded\x12\x1f\n" +
 	"\vestimate_us\x18\x19 \x01(\x04R\n" +
 	"estimateUs\x12\x1a\n" +
-	"\bwarnings\x18\x1a \x03(\tR\bwarnings\"\xab\v\n" +
+	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x12\x14\n" +
+	"\x05level\x18\x1b \x01(\tR\x05level\"\xab\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -11385,7 +12539,7 @@ const file_fermata_proto_rawDesc = "" +
 	"data_bytes\x18\x03 \x01(\x04R\tdataBytes\x12\x14\n" +
 	"\x05image\x18\x04 \x01(\tR\x05image\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xd5\x04\n" +
+	"\tread_only\x18\x06 \x01(\bR\breadOnly\"\xeb\x04\n" +
 	"\rRestartReport\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12*\n" +
 	"\x04plan\x18\x02 \x03(\v2\x16.fermata.v1.AssignmentR\x04plan\x12\x17\n" +
@@ -11406,7 +12560,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05steps\x18\x1e \x03(\v2\x14.fermata.v1.StepTimeR\x05steps\x12\x1f\n" +
 	"\vresident_us\x18\x1f \x01(\x04R\n" +
 	"residentUs\x12+\n" +
-	"\x05loads\x18  \x03(\v2\x15.fermata.v1.GuestLoadR\x05loads\"\x9d\x01\n" +
+	"\x05loads\x18  \x03(\v2\x15.fermata.v1.GuestLoadR\x05loads\x12\x14\n" +
+	"\x05level\x18! \x01(\tR\x05level\"\x9d\x01\n" +
 	"\n" +
 	"Assignment\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
@@ -11428,7 +12583,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x8b\b\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xb5\b\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -11457,7 +12612,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x10job_memory_bytes\x18\x18 \x03(\v2(.fermata.v1.NodeInfo.JobMemoryBytesEntryR\x0ejobMemoryBytes\x12\x1d\n" +
 	"\n" +
 	"numa_nodes\x18\x19 \x01(\rR\tnumaNodes\x12&\n" +
-	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x1aA\n" +
+	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x12(\n" +
+	"\x04tier\x18\x1b \x01(\v2\x14.fermata.v1.NodeTierR\x04tier\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa5\x01\n" +
@@ -11512,14 +12668,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"s\n" +
 	"\x0fRegisterRequest\x12(\n" +
 	"\x04node\x18\x01 \x01(\v2\x14.fermata.v1.NodeInfoR\x04node\x126\n" +
-	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\"\xb3\x01\n" +
+	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\"\xe8\x01\n" +
 	"\rRegisterReply\x12 \n" +
 	"\flease_ttl_ms\x18\x01 \x01(\x04R\n" +
 	"leaseTtlMs\x12A\n" +
 	"\n" +
 	"superseded\x18\x02 \x03(\v2!.fermata.v1.SupersededIncarnationR\n" +
 	"superseded\x12=\n" +
-	"\bwithheld\x18\x03 \x03(\v2!.fermata.v1.SupersededIncarnationR\bwithheld\"}\n" +
+	"\bwithheld\x18\x03 \x03(\v2!.fermata.v1.SupersededIncarnationR\bwithheld\x123\n" +
+	"\n" +
+	"tier_keeps\x18\x04 \x03(\v2\x14.fermata.v1.TierKeepR\ttierKeeps\"}\n" +
 	"\x15SupersededIncarnation\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12!\n" +
@@ -11711,7 +12869,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xdf\x03\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\x99\x04\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -11727,7 +12885,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"leaves_out\x18\v \x01(\bR\tleavesOut\x12&\n" +
 	"\x0freport_after_ms\x18\x14 \x01(\x04R\rreportAfterMs\x12(\n" +
-	"\x10guest_timeout_ms\x18\x15 \x01(\x04R\x0eguestTimeoutMs\"w\n" +
+	"\x10guest_timeout_ms\x18\x15 \x01(\x04R\x0eguestTimeoutMs\x128\n" +
+	"\ttransient\x18\x16 \x01(\v2\x1a.fermata.v1.TransientRoundR\ttransient\"w\n" +
 	"\x11PrepareRoundReply\x12\x1c\n" +
 	"\tpreparing\x18\n" +
 	" \x01(\bR\tpreparing\x12\x1d\n" +
@@ -11748,7 +12907,7 @@ const file_fermata_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12+\n" +
-	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\x88\x02\n" +
+	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\xc1\x02\n" +
 	"\tNodeImage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12.\n" +
 	"\x06guests\x18\x02 \x03(\v2\x16.fermata.v1.GuestImageR\x06guests\x12\x14\n" +
@@ -11756,7 +12915,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\fstored_bytes\x18\x04 \x01(\x04R\vstoredBytes\x12(\n" +
 	"\x10new_unique_bytes\x18\x05 \x01(\x04R\x0enewUniqueBytes\x121\n" +
 	"\areports\x18\x06 \x03(\v2\x17.fermata.v1.GuestReportR\areports\x12!\n" +
-	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\"\xf5\x02\n" +
+	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\x12\x1d\n" +
+	"\n" +
+	"tier_bytes\x18\b \x01(\x04R\ttierBytes\x12\x18\n" +
+	"\acrowded\x18\t \x01(\bR\acrowded\"\xf5\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
@@ -11789,7 +12951,90 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12FinishRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
 	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x12\n" +
-	"\x10FinishRoundReply*S\n" +
+	"\x10FinishRoundReply\"2\n" +
+	"\x16DrainCheckpointRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\"\x99\x03\n" +
+	"\n" +
+	"TierStatus\x12\x1b\n" +
+	"\tnewest_id\x18\x01 \x01(\tR\bnewestId\x12$\n" +
+	"\x0enewest_unix_ns\x18\x02 \x01(\x03R\fnewestUnixNs\x12\x1f\n" +
+	"\vinterval_ms\x18\x03 \x01(\x04R\n" +
+	"intervalMs\x12\x17\n" +
+	"\acost_us\x18\x04 \x01(\x04R\x06costUs\x12'\n" +
+	"\x0fundrained_bytes\x18\x05 \x01(\x04R\x0eundrainedBytes\x12\x1f\n" +
+	"\vdraining_id\x18\x06 \x01(\tR\n" +
+	"drainingId\x12 \n" +
+	"\vunprotected\x18\a \x01(\tR\vunprotected\x12@\n" +
+	"\bpartners\x18\b \x03(\v2$.fermata.v1.TierStatus.PartnersEntryR\bpartners\x12#\n" +
+	"\rdrain_problem\x18\t \x01(\tR\fdrainProblem\x1a;\n" +
+	"\rPartnersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x02\n" +
+	"\bNodeTier\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x03 \x01(\x04R\tusedBytes\x12#\n" +
+	"\rfailure_group\x18\x04 \x01(\tR\ffailureGroup\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x128\n" +
+	"\x06newest\x18\x06 \x03(\v2 .fermata.v1.NodeTier.NewestEntryR\x06newest\x1a9\n" +
+	"\vNewestEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"T\n" +
+	"\bTierKeep\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x1a\n" +
+	"\bdraining\x18\x03 \x01(\x04R\bdraining\"\xc0\x01\n" +
+	"\x0eTransientRound\x12\"\n" +
+	"\rbegun_unix_ns\x18\x01 \x01(\x03R\vbegunUnixNs\x12\x12\n" +
+	"\x04base\x18\x02 \x01(\x04R\x04base\x12(\n" +
+	"\x04keep\x18\x03 \x01(\v2\x14.fermata.v1.TierKeepR\x04keep\x120\n" +
+	"\apartner\x18\x04 \x01(\v2\x16.fermata.v1.TierHolderR\apartner\x12\x1a\n" +
+	"\breleases\x18\x05 \x01(\bR\breleases\"a\n" +
+	"\vTransientID\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\"\n" +
+	"\rbegun_unix_ns\x18\x03 \x01(\x03R\vbegunUnixNs\":\n" +
+	"\n" +
+	"TierHolder\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x89\x01\n" +
+	"\bTierPart\x12'\n" +
+	"\x02id\x18\x01 \x01(\v2\x17.fermata.v1.TransientIDR\x02id\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12*\n" +
+	"\x05packs\x18\x03 \x03(\v2\x14.fermata.v1.TierPackR\x05packs\x12\x14\n" +
+	"\x05image\x18\x04 \x01(\fR\x05image\"Q\n" +
+	"\bTierPack\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x16\n" +
+	"\x06crc32c\x18\x03 \x01(\aR\x06crc32c\">\n" +
+	"\x0eListPartsReply\x12,\n" +
+	"\x05parts\x18\x01 \x03(\v2\x16.fermata.v1.ListedPartR\x05parts\"c\n" +
+	"\n" +
+	"ListedPart\x12(\n" +
+	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.TierPartR\x04part\x12+\n" +
+	"\x05image\x18\x02 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"f\n" +
+	"\bHeldPart\x12(\n" +
+	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.TierPartR\x04part\x120\n" +
+	"\aholders\x18\x02 \x03(\v2\x16.fermata.v1.TierHolderR\aholders\"?\n" +
+	"\x11StagePartsRequest\x12*\n" +
+	"\x05parts\x18\x01 \x03(\v2\x14.fermata.v1.HeldPartR\x05parts\"P\n" +
+	"\x10DrainPartRequest\x12(\n" +
+	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.HeldPartR\x04part\x12\x12\n" +
+	"\x04base\x18\x02 \x01(\x04R\x04base\"\x0f\n" +
+	"\rTrimTierReply\"\x92\x01\n" +
+	"\x0fKeepPartRequest\x12(\n" +
+	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.TierPartR\x04part\x12(\n" +
+	"\x04keep\x18\x02 \x01(\v2\x14.fermata.v1.TierKeepR\x04keep\x12+\n" +
+	"\x05chunk\x18\x03 \x01(\v2\x15.fermata.v1.PackChunkR\x05chunk\"C\n" +
+	"\rKeepPartReply\x12\x18\n" +
+	"\amissing\x18\x01 \x03(\fR\amissing\x12\x18\n" +
+	"\acrowded\x18\x02 \x01(\bR\acrowded\"3\n" +
+	"\tPackChunk\x12\x12\n" +
+	"\x04pack\x18\x01 \x01(\fR\x04pack\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data*S\n" +
 	"\vDiskLoading\x12\x15\n" +
 	"\x11DISK_LOADING_AUTO\x10\x00\x12\x15\n" +
 	"\x11DISK_LOADING_LAZY\x10\x01\x12\x16\n" +
@@ -11837,12 +13082,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\x18GUEST_ENDING_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18GUEST_ENDING_POWERED_OFF\x10\x01\x12\x19\n" +
 	"\x15GUEST_ENDING_PANICKED\x10\x02\x12\x15\n" +
-	"\x11GUEST_ENDING_HUNG\x10\x03*g\n" +
+	"\x11GUEST_ENDING_HUNG\x10\x03*\x8a\x01\n" +
 	"\aOutside\x12\x17\n" +
 	"\x13OUTSIDE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
-	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x032\xfe\x14\n" +
+	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x03\x12!\n" +
+	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xca\x15\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -11859,7 +13105,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fListCheckpoints\x12\".fermata.v1.ListCheckpointsRequest\x1a .fermata.v1.ListCheckpointsReply\x12I\n" +
 	"\rGetCheckpoint\x12 .fermata.v1.GetCheckpointRequest\x1a\x16.fermata.v1.Checkpoint\x12L\n" +
 	"\x10VerifyCheckpoint\x12#.fermata.v1.VerifyCheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12Z\n" +
-	"\x10DeleteCheckpoint\x12#.fermata.v1.DeleteCheckpointRequest\x1a!.fermata.v1.DeleteCheckpointReply\x12:\n" +
+	"\x10DeleteCheckpoint\x12#.fermata.v1.DeleteCheckpointRequest\x1a!.fermata.v1.DeleteCheckpointReply\x12J\n" +
+	"\x0fDrainCheckpoint\x12\".fermata.v1.DrainCheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12:\n" +
 	"\aRestart\x12\x1a.fermata.v1.RestartRequest\x1a\x11.fermata.v1.Event0\x01\x128\n" +
 	"\x06Branch\x12\x19.fermata.v1.BranchRequest\x1a\x11.fermata.v1.Event0\x01\x12E\n" +
 	"\tListNodes\x12\x1c.fermata.v1.ListNodesRequest\x1a\x1a.fermata.v1.ListNodesReply\x12;\n" +
@@ -11908,7 +13155,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\fPrepareRound\x12\x1f.fermata.v1.PrepareRoundRequest\x1a\x1d.fermata.v1.PrepareRoundReply\x12B\n" +
 	"\bCutRound\x12\x1b.fermata.v1.CutRoundRequest\x1a\x19.fermata.v1.CutRoundReply\x12Q\n" +
 	"\fPersistRound\x12\x1f.fermata.v1.PersistRoundRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
-	"\vFinishRound\x12\x1e.fermata.v1.FinishRoundRequest\x1a\x1c.fermata.v1.FinishRoundReplyB\x16Z\x14fermata/protocol/apib\x06proto3"
+	"\vFinishRound\x12\x1e.fermata.v1.FinishRoundRequest\x1a\x1c.fermata.v1.FinishRoundReply2\xa1\x02\n" +
+	"\x04Tier\x12@\n" +
+	"\tListParts\x12\x17.fermata.v1.TransientID\x1a\x1a.fermata.v1.ListPartsReply\x12M\n" +
+	"\n" +
+	"StageParts\x12\x1d.fermata.v1.StagePartsRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
+	"\tDrainPart\x12\x1c.fermata.v1.DrainPartRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12;\n" +
+	"\bTrimTier\x12\x14.fermata.v1.TierKeep\x1a\x19.fermata.v1.TrimTierReply2\x8b\x01\n" +
+	"\aPartner\x12D\n" +
+	"\bKeepPart\x12\x1b.fermata.v1.KeepPartRequest\x1a\x19.fermata.v1.KeepPartReply(\x01\x12:\n" +
+	"\tFetchPack\x12\x14.fermata.v1.TierPack\x1a\x15.fermata.v1.PackChunk0\x01B\x16Z\x14fermata/protocol/apib\x06proto3"
 
 var (
 	file_fermata_proto_rawDescOnce sync.Once
@@ -11923,7 +13179,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -12070,16 +13326,36 @@ var file_fermata_proto_goTypes = []any{
 	(*ImageObject)(nil),             // 142: fermata.v1.ImageObject
 	(*FinishRoundRequest)(nil),      // 143: fermata.v1.FinishRoundRequest
 	(*FinishRoundReply)(nil),        // 144: fermata.v1.FinishRoundReply
-	nil,                             // 145: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 146: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 147: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 148: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 149: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	(*DrainCheckpointRequest)(nil),  // 145: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 146: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 147: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 148: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 149: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 150: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 151: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 152: fermata.v1.TierPart
+	(*TierPack)(nil),                // 153: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 154: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 155: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 156: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 157: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 158: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 159: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 160: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 161: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 162: fermata.v1.PackChunk
+	nil,                             // 163: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 164: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 165: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 166: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 167: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 168: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 169: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	82,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	145, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	163, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -12091,10 +13367,10 @@ var file_fermata_proto_depIdxs = []int32{
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	85,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	146, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	164, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	147, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	165, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
 	92,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
@@ -12123,197 +13399,231 @@ var file_fermata_proto_depIdxs = []int32{
 	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
 	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
 	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	7,   // 46: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	84,  // 47: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 48: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	23,  // 49: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	148, // 50: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	86,  // 51: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 52: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	87,  // 53: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	89,  // 54: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	25,  // 55: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	24,  // 56: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	87,  // 57: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	91,  // 58: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	83,  // 59: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	100, // 60: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	93,  // 61: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	12,  // 62: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	149, // 63: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	94,  // 64: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	95,  // 65: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 66: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 67: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	98,  // 68: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	99,  // 69: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	96,  // 70: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	92,  // 71: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	104, // 72: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	103, // 73: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	103, // 74: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	104, // 75: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	104, // 76: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	71,  // 77: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	72,  // 78: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	107, // 79: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	73,  // 80: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	73,  // 81: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	104, // 82: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	108, // 83: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	117, // 84: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	118, // 85: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	116, // 86: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	115, // 87: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 88: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	114, // 89: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	113, // 90: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	112, // 91: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	142, // 92: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	120, // 93: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	104, // 94: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	111, // 95: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	119, // 96: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	140, // 97: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	96,  // 98: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	97,  // 99: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 100: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 101: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 102: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	121, // 103: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	125, // 104: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 105: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	104, // 106: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	104, // 107: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 108: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	104, // 109: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	104, // 110: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	132, // 111: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 112: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 113: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	132, // 114: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	132, // 115: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	139, // 116: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	140, // 117: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	86,  // 118: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	142, // 119: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	116, // 120: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	141, // 121: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	125, // 122: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	132, // 123: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	18,  // 124: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 125: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 126: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 127: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 128: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 129: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 130: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 131: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 132: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 133: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 134: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 135: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 136: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 137: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 138: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	45,  // 139: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 140: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 141: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 142: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 143: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 144: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 145: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 146: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	60,  // 147: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	62,  // 148: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	63,  // 149: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	64,  // 150: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	66,  // 151: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	78,  // 152: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	68,  // 153: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	74,  // 154: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	75,  // 155: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	76,  // 156: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 157: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 158: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 159: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 160: fermata.v1.Operator.CreateWebLink:input_type -> fermata.v1.CreateWebLinkRequest
-	101, // 161: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	105, // 162: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	122, // 163: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	121, // 164: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	126, // 165: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	128, // 166: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	130, // 167: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	64,  // 168: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	66,  // 169: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	78,  // 170: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	68,  // 171: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	106, // 172: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	109, // 173: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	133, // 174: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	135, // 175: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	137, // 176: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	143, // 177: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	82,  // 178: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 179: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	82,  // 180: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	81,  // 181: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	81,  // 182: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 183: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	82,  // 184: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	82,  // 185: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	81,  // 186: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	59,  // 187: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 188: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 189: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	85,  // 190: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	81,  // 191: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 192: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	81,  // 193: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	81,  // 194: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 195: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	92,  // 196: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	92,  // 197: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	81,  // 198: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 199: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 200: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	61,  // 201: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	59,  // 202: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	59,  // 203: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	65,  // 204: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	67,  // 205: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	79,  // 206: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	70,  // 207: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	73,  // 208: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	77,  // 209: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	77,  // 210: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	81,  // 211: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 212: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 213: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 214: fermata.v1.Operator.CreateWebLink:output_type -> fermata.v1.WebLink
-	102, // 215: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	92,  // 216: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	123, // 217: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	124, // 218: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	127, // 219: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	129, // 220: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	131, // 221: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	65,  // 222: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	67,  // 223: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	79,  // 224: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	70,  // 225: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	108, // 226: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	110, // 227: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	134, // 228: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	136, // 229: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	138, // 230: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	144, // 231: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	178, // [178:232] is the sub-list for method output_type
-	124, // [124:178] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	146, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 47: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	84,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	166, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	86,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 53: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	87,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	89,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 56: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 57: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	87,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	91,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	83,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	100, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	93,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	167, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	147, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	94,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	95,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 68: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 69: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	98,  // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	99,  // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	96,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	92,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	104, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	103, // 75: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	103, // 76: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	148, // 77: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	104, // 78: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	104, // 79: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	71,  // 80: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	72,  // 81: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	107, // 82: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	73,  // 83: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	73,  // 84: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	104, // 85: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	108, // 86: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	117, // 87: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	118, // 88: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	116, // 89: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	115, // 90: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 91: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	114, // 92: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	113, // 93: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	112, // 94: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	142, // 95: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	120, // 96: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	104, // 97: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	111, // 98: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	119, // 99: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	140, // 100: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	96,  // 101: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	97,  // 102: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 103: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 104: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 105: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	121, // 106: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	125, // 107: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 108: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	104, // 109: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	104, // 110: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 111: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	104, // 112: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	104, // 113: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	132, // 114: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 115: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 116: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	149, // 117: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	132, // 118: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	132, // 119: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	139, // 120: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	140, // 121: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	86,  // 122: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	142, // 123: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	116, // 124: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	141, // 125: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	125, // 126: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	132, // 127: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	168, // 128: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	169, // 129: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	148, // 130: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	151, // 131: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	150, // 132: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	153, // 133: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	155, // 134: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	152, // 135: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	139, // 136: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	152, // 137: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	151, // 138: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	156, // 139: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	156, // 140: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	152, // 141: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	148, // 142: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	162, // 143: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 144: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 145: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 146: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 147: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 148: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 149: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 150: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 151: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 152: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 153: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 154: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 155: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 156: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 157: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 158: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	145, // 159: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 160: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 161: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 162: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 163: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 164: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 165: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 166: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 167: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	60,  // 168: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	62,  // 169: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	63,  // 170: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	64,  // 171: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	66,  // 172: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 173: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	68,  // 174: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	74,  // 175: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	75,  // 176: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	76,  // 177: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 178: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 179: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 180: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 181: fermata.v1.Operator.CreateWebLink:input_type -> fermata.v1.CreateWebLinkRequest
+	101, // 182: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	105, // 183: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	122, // 184: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	121, // 185: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	126, // 186: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	128, // 187: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	130, // 188: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	64,  // 189: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	66,  // 190: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 191: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	68,  // 192: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	106, // 193: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	109, // 194: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	133, // 195: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	135, // 196: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	137, // 197: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	143, // 198: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	150, // 199: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	157, // 200: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	158, // 201: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	148, // 202: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	160, // 203: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	153, // 204: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	82,  // 205: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 206: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	82,  // 207: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	81,  // 208: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	81,  // 209: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 210: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	82,  // 211: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	82,  // 212: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	81,  // 213: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	59,  // 214: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 215: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 216: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	85,  // 217: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	81,  // 218: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 219: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	81,  // 220: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	81,  // 221: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	81,  // 222: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 223: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	92,  // 224: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	92,  // 225: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	81,  // 226: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 227: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 228: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	61,  // 229: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	59,  // 230: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	59,  // 231: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	65,  // 232: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	67,  // 233: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	79,  // 234: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	70,  // 235: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	73,  // 236: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	77,  // 237: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	77,  // 238: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	81,  // 239: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 240: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 241: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 242: fermata.v1.Operator.CreateWebLink:output_type -> fermata.v1.WebLink
+	102, // 243: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	92,  // 244: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	123, // 245: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	124, // 246: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	127, // 247: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	129, // 248: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	131, // 249: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	65,  // 250: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	67,  // 251: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	79,  // 252: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	70,  // 253: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	108, // 254: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	110, // 255: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	134, // 256: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	136, // 257: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	138, // 258: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	144, // 259: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	154, // 260: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	138, // 261: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	138, // 262: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	159, // 263: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	161, // 264: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	162, // 265: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	205, // [205:266] is the sub-list for method output_type
+	144, // [144:205] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -12335,9 +13645,9 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   140,
+			NumMessages:   160,
 			NumExtensions: 0,
-			NumServices:   3,
+			NumServices:   5,
 		},
 		GoTypes:           file_fermata_proto_goTypes,
 		DependencyIndexes: file_fermata_proto_depIdxs,

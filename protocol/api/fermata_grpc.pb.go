@@ -41,6 +41,7 @@ const (
 	Operator_GetCheckpoint_FullMethodName    = "/fermata.v1.Operator/GetCheckpoint"
 	Operator_VerifyCheckpoint_FullMethodName = "/fermata.v1.Operator/VerifyCheckpoint"
 	Operator_DeleteCheckpoint_FullMethodName = "/fermata.v1.Operator/DeleteCheckpoint"
+	Operator_DrainCheckpoint_FullMethodName  = "/fermata.v1.Operator/DrainCheckpoint"
 	Operator_Restart_FullMethodName          = "/fermata.v1.Operator/Restart"
 	Operator_Branch_FullMethodName           = "/fermata.v1.Operator/Branch"
 	Operator_ListNodes_FullMethodName        = "/fermata.v1.Operator/ListNodes"
@@ -99,6 +100,8 @@ type OperatorClient interface {
 	// VerifyCheckpoint reads and verifies all data of a checkpoint.
 	VerifyCheckpoint(ctx context.Context, in *VerifyCheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	DeleteCheckpoint(ctx context.Context, in *DeleteCheckpointRequest, opts ...grpc.CallOption) (*DeleteCheckpointReply, error)
+	// DrainCheckpoint makes the newest transient checkpoint of a cluster a stable one. The result is that checkpoint.
+	DrainCheckpoint(ctx context.Context, in *DrainCheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	// Restart restarts a cluster from a checkpoint. It rolls back a running cluster only if
 	// the request allows that.
 	Restart(ctx context.Context, in *RestartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
@@ -344,9 +347,28 @@ func (c *operatorClient) DeleteCheckpoint(ctx context.Context, in *DeleteCheckpo
 	return out, nil
 }
 
+func (c *operatorClient) DrainCheckpoint(ctx context.Context, in *DrainCheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[4], Operator_DrainCheckpoint_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DrainCheckpointRequest, Event]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_DrainCheckpointClient = grpc.ServerStreamingClient[Event]
+
 func (c *operatorClient) Restart(ctx context.Context, in *RestartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[4], Operator_Restart_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_Restart_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -365,7 +387,7 @@ type Operator_RestartClient = grpc.ServerStreamingClient[Event]
 
 func (c *operatorClient) Branch(ctx context.Context, in *BranchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[5], Operator_Branch_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_Branch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -414,7 +436,7 @@ func (c *operatorClient) CordonNode(ctx context.Context, in *CordonNodeRequest, 
 
 func (c *operatorClient) DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[6], Operator_DrainNode_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[7], Operator_DrainNode_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -443,7 +465,7 @@ func (c *operatorClient) ForgetNode(ctx context.Context, in *ForgetNodeRequest, 
 
 func (c *operatorClient) ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[7], Operator_ReadHistory_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_ReadHistory_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -492,7 +514,7 @@ func (c *operatorClient) CancelOperation(ctx context.Context, in *CancelOperatio
 
 func (c *operatorClient) Console(ctx context.Context, in *ConsoleRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ConsoleChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_Console_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_Console_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -521,7 +543,7 @@ func (c *operatorClient) Screenshot(ctx context.Context, in *ScreenshotRequest, 
 
 func (c *operatorClient) Trace(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[9], Operator_Trace_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[10], Operator_Trace_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -540,7 +562,7 @@ type Operator_TraceClient = grpc.ServerStreamingClient[TraceChunk]
 
 func (c *operatorClient) Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[10], Operator_Attach_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[11], Operator_Attach_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -583,7 +605,7 @@ func (c *operatorClient) ClearInjections(ctx context.Context, in *ClearInjection
 
 func (c *operatorClient) BeginAttempt(ctx context.Context, in *BeginAttemptRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[11], Operator_BeginAttempt_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[12], Operator_BeginAttempt_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -664,6 +686,8 @@ type OperatorServer interface {
 	// VerifyCheckpoint reads and verifies all data of a checkpoint.
 	VerifyCheckpoint(*VerifyCheckpointRequest, grpc.ServerStreamingServer[Event]) error
 	DeleteCheckpoint(context.Context, *DeleteCheckpointRequest) (*DeleteCheckpointReply, error)
+	// DrainCheckpoint makes the newest transient checkpoint of a cluster a stable one. The result is that checkpoint.
+	DrainCheckpoint(*DrainCheckpointRequest, grpc.ServerStreamingServer[Event]) error
 	// Restart restarts a cluster from a checkpoint. It rolls back a running cluster only if
 	// the request allows that.
 	Restart(*RestartRequest, grpc.ServerStreamingServer[Event]) error
@@ -767,6 +791,9 @@ func (UnimplementedOperatorServer) VerifyCheckpoint(*VerifyCheckpointRequest, gr
 }
 func (UnimplementedOperatorServer) DeleteCheckpoint(context.Context, *DeleteCheckpointRequest) (*DeleteCheckpointReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteCheckpoint not implemented")
+}
+func (UnimplementedOperatorServer) DrainCheckpoint(*DrainCheckpointRequest, grpc.ServerStreamingServer[Event]) error {
+	return status.Error(codes.Unimplemented, "method DrainCheckpoint not implemented")
 }
 func (UnimplementedOperatorServer) Restart(*RestartRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method Restart not implemented")
@@ -1096,6 +1123,17 @@ func _Operator_DeleteCheckpoint_Handler(srv interface{}, ctx context.Context, de
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _Operator_DrainCheckpoint_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DrainCheckpointRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).DrainCheckpoint(m, &grpc.GenericServerStream[DrainCheckpointRequest, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_DrainCheckpointServer = grpc.ServerStreamingServer[Event]
 
 func _Operator_Restart_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(RestartRequest)
@@ -1560,6 +1598,11 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "VerifyCheckpoint",
 			Handler:       _Operator_VerifyCheckpoint_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DrainCheckpoint",
+			Handler:       _Operator_DrainCheckpoint_Handler,
 			ServerStreams: true,
 		},
 		{
@@ -2421,6 +2464,383 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "PersistRound",
 			Handler:       _Node_PersistRound_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "fermata.proto",
+}
+
+const (
+	Tier_ListParts_FullMethodName  = "/fermata.v1.Tier/ListParts"
+	Tier_StageParts_FullMethodName = "/fermata.v1.Tier/StageParts"
+	Tier_DrainPart_FullMethodName  = "/fermata.v1.Tier/DrainPart"
+	Tier_TrimTier_FullMethodName   = "/fermata.v1.Tier/TrimTier"
+)
+
+// TierClient is the client API for Tier service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Tier is served by agents, for coordinators. TIERS.md has the rules. All calls are idempotent.
+type TierClient interface {
+	// ListParts returns the parts of a transient checkpoint that the node holds.
+	ListParts(ctx context.Context, in *TransientID, opts ...grpc.CallOption) (*ListPartsReply, error)
+	// StageParts returns when the node holds intact copies of parts, which it fetches from other nodes if necessary.
+	StageParts(ctx context.Context, in *StagePartsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error)
+	// DrainPart stages a part, and returns when its images are durable in the repository.
+	DrainPart(ctx context.Context, in *DrainPartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error)
+	// TrimTier removes the parts of a cluster that are no longer needed.
+	TrimTier(ctx context.Context, in *TierKeep, opts ...grpc.CallOption) (*TrimTierReply, error)
+}
+
+type tierClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewTierClient(cc grpc.ClientConnInterface) TierClient {
+	return &tierClient{cc}
+}
+
+func (c *tierClient) ListParts(ctx context.Context, in *TransientID, opts ...grpc.CallOption) (*ListPartsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListPartsReply)
+	err := c.cc.Invoke(ctx, Tier_ListParts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *tierClient) StageParts(ctx context.Context, in *StagePartsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Tier_ServiceDesc.Streams[0], Tier_StageParts_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[StagePartsRequest, PersistRoundUpdate]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tier_StagePartsClient = grpc.ServerStreamingClient[PersistRoundUpdate]
+
+func (c *tierClient) DrainPart(ctx context.Context, in *DrainPartRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Tier_ServiceDesc.Streams[1], Tier_DrainPart_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DrainPartRequest, PersistRoundUpdate]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tier_DrainPartClient = grpc.ServerStreamingClient[PersistRoundUpdate]
+
+func (c *tierClient) TrimTier(ctx context.Context, in *TierKeep, opts ...grpc.CallOption) (*TrimTierReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TrimTierReply)
+	err := c.cc.Invoke(ctx, Tier_TrimTier_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// TierServer is the server API for Tier service.
+// All implementations must embed UnimplementedTierServer
+// for forward compatibility.
+//
+// Tier is served by agents, for coordinators. TIERS.md has the rules. All calls are idempotent.
+type TierServer interface {
+	// ListParts returns the parts of a transient checkpoint that the node holds.
+	ListParts(context.Context, *TransientID) (*ListPartsReply, error)
+	// StageParts returns when the node holds intact copies of parts, which it fetches from other nodes if necessary.
+	StageParts(*StagePartsRequest, grpc.ServerStreamingServer[PersistRoundUpdate]) error
+	// DrainPart stages a part, and returns when its images are durable in the repository.
+	DrainPart(*DrainPartRequest, grpc.ServerStreamingServer[PersistRoundUpdate]) error
+	// TrimTier removes the parts of a cluster that are no longer needed.
+	TrimTier(context.Context, *TierKeep) (*TrimTierReply, error)
+	mustEmbedUnimplementedTierServer()
+}
+
+// UnimplementedTierServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedTierServer struct{}
+
+func (UnimplementedTierServer) ListParts(context.Context, *TransientID) (*ListPartsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListParts not implemented")
+}
+func (UnimplementedTierServer) StageParts(*StagePartsRequest, grpc.ServerStreamingServer[PersistRoundUpdate]) error {
+	return status.Error(codes.Unimplemented, "method StageParts not implemented")
+}
+func (UnimplementedTierServer) DrainPart(*DrainPartRequest, grpc.ServerStreamingServer[PersistRoundUpdate]) error {
+	return status.Error(codes.Unimplemented, "method DrainPart not implemented")
+}
+func (UnimplementedTierServer) TrimTier(context.Context, *TierKeep) (*TrimTierReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method TrimTier not implemented")
+}
+func (UnimplementedTierServer) mustEmbedUnimplementedTierServer() {}
+func (UnimplementedTierServer) testEmbeddedByValue()              {}
+
+// UnsafeTierServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to TierServer will
+// result in compilation errors.
+type UnsafeTierServer interface {
+	mustEmbedUnimplementedTierServer()
+}
+
+func RegisterTierServer(s grpc.ServiceRegistrar, srv TierServer) {
+	// If the following call panics, it indicates UnimplementedTierServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Tier_ServiceDesc, srv)
+}
+
+func _Tier_ListParts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TransientID)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TierServer).ListParts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Tier_ListParts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TierServer).ListParts(ctx, req.(*TransientID))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Tier_StageParts_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(StagePartsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(TierServer).StageParts(m, &grpc.GenericServerStream[StagePartsRequest, PersistRoundUpdate]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tier_StagePartsServer = grpc.ServerStreamingServer[PersistRoundUpdate]
+
+func _Tier_DrainPart_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DrainPartRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(TierServer).DrainPart(m, &grpc.GenericServerStream[DrainPartRequest, PersistRoundUpdate]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Tier_DrainPartServer = grpc.ServerStreamingServer[PersistRoundUpdate]
+
+func _Tier_TrimTier_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TierKeep)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TierServer).TrimTier(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Tier_TrimTier_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TierServer).TrimTier(ctx, req.(*TierKeep))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Tier_ServiceDesc is the grpc.ServiceDesc for Tier service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Tier_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "fermata.v1.Tier",
+	HandlerType: (*TierServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ListParts",
+			Handler:    _Tier_ListParts_Handler,
+		},
+		{
+			MethodName: "TrimTier",
+			Handler:    _Tier_TrimTier_Handler,
+		},
+	},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "StageParts",
+			Handler:       _Tier_StageParts_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "DrainPart",
+			Handler:       _Tier_DrainPart_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "fermata.proto",
+}
+
+const (
+	Partner_KeepPart_FullMethodName  = "/fermata.v1.Partner/KeepPart"
+	Partner_FetchPack_FullMethodName = "/fermata.v1.Partner/FetchPack"
+)
+
+// PartnerClient is the client API for Partner service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Partner is served by agents, for other agents.
+type PartnerClient interface {
+	// KeepPart stores a copy of one of the caller's parts. Only the first message has the part.
+	KeepPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply], error)
+	FetchPack(ctx context.Context, in *TierPack, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PackChunk], error)
+}
+
+type partnerClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewPartnerClient(cc grpc.ClientConnInterface) PartnerClient {
+	return &partnerClient{cc}
+}
+
+func (c *partnerClient) KeepPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Partner_ServiceDesc.Streams[0], Partner_KeepPart_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[KeepPartRequest, KeepPartReply]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_KeepPartClient = grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply]
+
+func (c *partnerClient) FetchPack(ctx context.Context, in *TierPack, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PackChunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Partner_ServiceDesc.Streams[1], Partner_FetchPack_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[TierPack, PackChunk]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_FetchPackClient = grpc.ServerStreamingClient[PackChunk]
+
+// PartnerServer is the server API for Partner service.
+// All implementations must embed UnimplementedPartnerServer
+// for forward compatibility.
+//
+// Partner is served by agents, for other agents.
+type PartnerServer interface {
+	// KeepPart stores a copy of one of the caller's parts. Only the first message has the part.
+	KeepPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error
+	FetchPack(*TierPack, grpc.ServerStreamingServer[PackChunk]) error
+	mustEmbedUnimplementedPartnerServer()
+}
+
+// UnimplementedPartnerServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedPartnerServer struct{}
+
+func (UnimplementedPartnerServer) KeepPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error {
+	return status.Error(codes.Unimplemented, "method KeepPart not implemented")
+}
+func (UnimplementedPartnerServer) FetchPack(*TierPack, grpc.ServerStreamingServer[PackChunk]) error {
+	return status.Error(codes.Unimplemented, "method FetchPack not implemented")
+}
+func (UnimplementedPartnerServer) mustEmbedUnimplementedPartnerServer() {}
+func (UnimplementedPartnerServer) testEmbeddedByValue()                 {}
+
+// UnsafePartnerServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to PartnerServer will
+// result in compilation errors.
+type UnsafePartnerServer interface {
+	mustEmbedUnimplementedPartnerServer()
+}
+
+func RegisterPartnerServer(s grpc.ServiceRegistrar, srv PartnerServer) {
+	// If the following call panics, it indicates UnimplementedPartnerServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Partner_ServiceDesc, srv)
+}
+
+func _Partner_KeepPart_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(PartnerServer).KeepPart(&grpc.GenericServerStream[KeepPartRequest, KeepPartReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_KeepPartServer = grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]
+
+func _Partner_FetchPack_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(TierPack)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PartnerServer).FetchPack(m, &grpc.GenericServerStream[TierPack, PackChunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_FetchPackServer = grpc.ServerStreamingServer[PackChunk]
+
+// Partner_ServiceDesc is the grpc.ServiceDesc for Partner service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Partner_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "fermata.v1.Partner",
+	HandlerType: (*PartnerServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "KeepPart",
+			Handler:       _Partner_KeepPart_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "FetchPack",
+			Handler:       _Partner_FetchPack_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -23,6 +23,8 @@ func ServiceRules() Rules {
 		"/fermata.v1.Operator/": RoleOperator,
 		"/fermata.v1.Registry/": RoleAgent,
 		"/fermata.v1.Node/":     RoleCoordinator,
+		"/fermata.v1.Tier/":     RoleCoordinator,
+		"/fermata.v1.Partner/":  RoleAgent,
 	}
 }
 

@@ -21,9 +21,12 @@ const (
 	// newest checkpoint would undo. This is the output commit of Strom and Yemini, Optimistic Recovery
 	// in Distributed Systems, ACM TOCS 3(3), 1985.
 	Hold
+	// HoldReplicated is like Hold, but a transient checkpoint suffices. If that is lost, a restart undoes
+	// frames that have left.
+	HoldReplicated
 )
 
-var names = []string{Drop: "drop", Allow: "allow", Hold: "hold-until-durable"}
+var names = []string{Drop: "drop", Allow: "allow", Hold: "hold-until-durable", HoldReplicated: "hold-until-replicated"}
 
 // Names returns the names of all policies in specifications and reports, indexed by Policy.
 func Names() []string { return slices.Clone(names) }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"fermata/protocol/tier"
 )
 
 // Errors with which a Member refuses a request, or a Lead refuses a reply. ErrFenced
@@ -64,7 +66,22 @@ type Options struct {
 	LeavesOut bool `json:",omitempty"`
 	// GuestTimeout is the silence after which the guests take each other for dead, or 0.
 	GuestTimeout time.Duration `json:",omitempty"`
+	// Transient is set if the images go to the tiers of the nodes instead of the repository.
+	Transient Transient `json:",omitzero"`
 }
+
+// Transient holds a member's options for a transient checkpoint; see package tier.
+type Transient struct {
+	BegunUnixNS int64
+	Base        uint64 // never 0
+	Keep        tier.Keep
+	Partner     string
+	Address     string // of the partner
+	Releases    bool   // the commit lets held frames leave the cluster
+}
+
+// IsTransient reports whether the round takes a transient checkpoint.
+func (o Options) IsTransient() bool { return o.Transient.Base != 0 }
 
 // Check returns an error if the options contradict each other.
 func (o Options) Check() error {
