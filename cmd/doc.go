@@ -19,6 +19,7 @@
 //	slurm       all that Fermata knows about Slurm
 //	doctor      the checks of a machine
 //	lab         a complete installation on one machine
+//	monitor     metrics, health checks, traces and systemd's notifications of a process
 //	saveddisk   a disk of a checkpoint, as its guest saw it
 //	pcapng      the trace of a network as a file
 //	config      the daemons' configuration files

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/job"
@@ -74,6 +76,9 @@ type Config struct {
 	// ShutdownGrace is how long calls in flight may take to end once Run's context has
 	// ended. Their rounds are aborted, and the guests keep running. Default 10s.
 	ShutdownGrace time.Duration
+
+	Metrics prometheus.Registerer // default: no metrics
+	Tracer  trace.Tracer          // default: no traces
 
 	Clock  clockwork.Clock // for the schedule of checkpoints; default: that of the system
 	Logger hclog.Logger    // default: discards

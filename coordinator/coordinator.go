@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -24,6 +25,7 @@ import (
 	"fermata/coordinator/keeper"
 	"fermata/coordinator/nodeadmin"
 	"fermata/coordinator/nodeconn"
+	"fermata/coordinator/observe"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/relay"
 	"fermata/coordinator/rounds"
@@ -44,6 +46,9 @@ import (
 type Coordinator struct {
 	cfg Config // immutable
 	log hclog.Logger
+
+	observer *observe.Observer // immutable
+	serves   atomic.Bool       // calls are being answered
 
 	// Set by Run before it serves anything, immutable afterwards.
 	store    store.Store
@@ -84,6 +89,10 @@ func New(cfg Config) (*Coordinator, error) {
 	if cfg.State != nil {
 		c.store, c.elector = cfg.State.Store, cfg.State.Elector
 	}
+	var err error
+	if c.observer, err = observe.New(observe.Config{Metrics: cfg.Metrics, Tracer: cfg.Tracer, Logger: c.log}); err != nil {
+		return nil, fmt.Errorf("register metrics: %w", err)
+	}
 	return c, nil
 }
 
@@ -112,6 +121,9 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 		return err
 	}
 	c.nodes = nodeconn.New(c.cfg.Identity)
+	if c.cfg.Tracer != nil {
+		c.nodes.Trace()
+	}
 	defer func() { err = errors.Join(err, c.nodes.Close()) }()
 	t := c.cfg.Timeouts
 	c.deployer, err = deploy.New(deploy.Config{
@@ -226,9 +238,11 @@ func (c *Coordinator) serve(ctx context.Context, listeners []net.Listener, depos
 			return nil
 		})
 	}
+	c.serves.Store(true)
 	c.log.Info("coordinator serves", "addresses", c.Addresses(), "repository", c.cfg.Repository.Dir)
 	g.Go(func() error {
 		<-gctx.Done()
+		c.serves.Store(false)
 		cancelCalls(fault.New(fault.Unavailable, "the coordinator is shutting down"))
 		hard := time.AfterFunc(c.cfg.ShutdownGrace, func() {
 			depose()
@@ -334,7 +348,7 @@ func (c *Coordinator) lead(ctx context.Context, f store.Fence) error {
 // takeOver makes the parts of a term, and continues the work of the previous leader.
 func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadership, err error) {
 	ctx, l := t.Context(), &leadership{term: t}
-	if l.history, err = history.Open(ctx, history.Config{Term: t, Store: c.store, Hooks: c.cfg.OnEvent, Logger: c.log}); err != nil {
+	if l.history, err = history.Open(ctx, history.Config{Term: t, Store: c.store, Hooks: c.cfg.OnEvent, Logger: c.log, Observer: c.observer}); err != nil {
 		return nil, err
 	}
 	l.history.Record(&api.HistoryEntry{Kind: history.LeaderElected, Text: "the coordinator at " + c.advertised() + " leads"})
@@ -366,6 +380,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	if err := l.operations.Adopt(ctx); err != nil {
 		return nil, err
 	}
+	c.observe(l)
 	l.keeper.Begin()
 	l.keeper.Sweep(c.archive)
 	l.keeper.WatchPurge(c.cfg.PurgeAge, c.archive)

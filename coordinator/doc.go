@@ -22,6 +22,7 @@
 //	status       answers queries, on every coordinator
 //	relay        connects callers to ports and consoles of guests
 //	history      records operations and events
+//	observe      turns them into metrics and traces
 //	site         runs the site's own commands
 //
 // These decide, without I/O, as round.Lead in protocol/round does for a round:

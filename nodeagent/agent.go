@@ -31,11 +31,13 @@ import (
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/lifecycle"
 	"fermata/nodeagent/member"
+	"fermata/nodeagent/observe"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/watchdog"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
+	"fermata/protocol/timeline"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/yama"
 )
@@ -57,6 +59,9 @@ type Agent struct {
 
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
+
+	observer *observe.Observer // nil without metrics and traces; immutable
+	health   health
 
 	typists sync.Map // its keys are the guests to whose console somebody is attached
 
@@ -82,8 +87,15 @@ func New(cfg Config) (*Agent, error) {
 	if _, err := rand.Read(id); err != nil {
 		return nil, fmt.Errorf("draw incarnation: %w", err)
 	}
+	var observer *observe.Observer
+	if cfg.Metrics != nil || cfg.Tracer != nil {
+		var err error
+		if observer, err = observe.New(cfg.Metrics); err != nil {
+			return nil, fmt.Errorf("register metrics: %w", err)
+		}
+	}
 	return &Agent{
-		cfg: cfg, log: cfg.Logger, incarnation: hex.EncodeToString(id),
+		cfg: cfg, observer: observer, log: cfg.Logger, incarnation: hex.EncodeToString(id),
 		news: make(chan struct{}, 1), orders: make(chan *api.SupersededIncarnation, maxOrders),
 	}, nil
 }
@@ -125,7 +137,7 @@ func (a *Agent) assemble(p parts) {
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
-		Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
+		Observer: a.observer, Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
 	if err := yama.Check(); err != nil {
 		a.log.Error("no checkpoint will work on this node", "error", err)
@@ -163,6 +175,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.journal.Close()) }()
+	a.health.started.Store(true)
 	if p.qemu, err = a.probe(ctx, p.journal); err != nil {
 		return err
 	}
@@ -283,6 +296,9 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
 	}
 	opts = append(opts, serverOptions(a.cfg.Identity)...)
+	opts = append(opts, timeline.ServerOptions(a.cfg.Tracer)...)
+	a.health.serves.Store(true)
+	defer a.health.serves.Store(false)
 	server := grpc.NewServer(opts...)
 	api.RegisterNodeServer(server, &nodeServer{agent: a})
 

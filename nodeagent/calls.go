@@ -16,6 +16,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/timeline"
 	"fermata/protocol/wait"
 )
 
@@ -29,6 +30,7 @@ func (a *Agent) member(ctx context.Context, id *api.Round) (guest.Rounds, round.
 	if id.GetEpoch() == 0 {
 		return nil, round.Request{}, fault.New(fault.Invalid, "round: epoch missing")
 	}
+	c.Call.Store(timeline.Serving(ctx))
 	r := c.Rounds()
 	if r == nil {
 		return nil, round.Request{}, fault.New(fault.NotFound, "cluster %s has no guests on node %s", c.Name, a.cfg.Name)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
@@ -122,6 +124,9 @@ type Config struct {
 
 	Version string       // version of the program, shown by node show
 	Logger  hclog.Logger // default: discard the log
+
+	Metrics prometheus.Registerer // default: no metrics
+	Tracer  trace.Tracer          // default: no traces
 }
 
 func (c *Config) applyDefaults() error {

@@ -30,6 +30,7 @@
 //	lazyfile    is a local file that fetches its missing blocks
 //	journal     stores the node's promises
 //	admission   records which batch jobs may have guests here
+//	observe     turns the agent's work into metrics and spans
 //	account     looks up users
 //	cgroup      moves processes into control groups
 //

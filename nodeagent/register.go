@@ -84,16 +84,18 @@ func (a *Agent) notRegistered(coordinator string, err error) {
 func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, registerBudget)
 	defer cancel()
-	begun := fencer.Now()
+	begun, asked := fencer.Now(), time.Now()
 	info, err := a.Status(ctx)
 	if err != nil {
 		return 0, err
 	}
+	a.observer.Reported(info)
 	reply, err := api.NewRegistryClient(conn).Register(ctx, &api.RegisterRequest{Node: info, NewestFences: a.host.NewestFences()})
 	if err != nil {
 		return 0, err
 	}
 	ttl = time.Duration(reply.LeaseTtlMs) * time.Millisecond
+	a.noteLease(asked.Add(ttl))
 	if err := a.wire.Renew(wire.Renewal{Lease: fencer.Lease{Begun: begun, TTL: ttl}, Withheld: reply.GetWithheld()}); err != nil {
 		a.log.Error("cannot apply the renewed lease; guests may be isolated", "error", err)
 	}

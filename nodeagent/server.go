@@ -8,6 +8,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/identity"
+	"fermata/protocol/timeline"
 )
 
 // nodeServer adapts an agent to gRPC. It only passes calls on to the agent or to the component that
@@ -34,7 +35,7 @@ func (s *nodeServer) CheckGuests(req *api.CheckGuestsRequest, stream grpc.Server
 }
 
 func (s *nodeServer) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStreamingServer[api.CreateGuestsUpdate]) error {
-	return s.agent.keeper.Create(stream.Context(), req, stream.Send)
+	return s.agent.keeper.Create(stream.Context(), req, s.agent.observer.Creating(timeline.Serving(stream.Context()), stream.Send))
 }
 
 func (s *nodeServer) StepClocks(ctx context.Context, req *api.StepClocksRequest) (*api.StepClocksReply, error) {

@@ -26,6 +26,7 @@
 //	typed       sizes, times, hosts and paths as people type them
 //	text        text that is safe to show on one line
 //	wait        pauses and polling that end with their context
+//	timeline    the steps of an operation, for its report, log, metrics and trace
 //	thread      a thread that may change its namespaces, because it ends afterwards
 //	failpoint   named points at which tests make a process fail
 //	mustrun     what a test needs from the machine

@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
+	"fermata/cmd/internal/monitor"
 	"fermata/cmd/internal/repo"
 	"fermata/cmd/internal/setup"
 	"fermata/cmd/internal/verb"
@@ -31,6 +32,7 @@ Flags override these environment variables:
   FERMATA_REPOSITORY              repository directory
   FERMATA_REPOSITORY_KEY_FILE     file with the repository's key
   FERMATA_REPOSITORY_KEY_COMMAND  command that prints the repository's key
+  FERMATA_TRACES                  endpoint of an OpenTelemetry collector
 
 Without flags and variables, Fermata reads the files of this machine in
 /etc/fermata. operator.yaml names the coordinator (coordinator: [ADDRESS, …])
@@ -115,6 +117,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, campaign.Command(op))
 	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
+	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))
 	inGroup(root, groupMachine, machine.Commands(env)...)

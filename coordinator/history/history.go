@@ -30,12 +30,14 @@ const (
 	maxBatch = 256
 )
 
-// Config holds what a History needs. Only Hooks is optional.
+// Config holds what a History needs. Only Hooks and Observer are optional.
 type Config struct {
 	Term   *term.Term
 	Store  store.Store
 	Hooks  []Hook
 	Logger hclog.Logger
+
+	Observer Observer
 }
 
 // History is the history as one leader continues it.
@@ -57,6 +59,9 @@ type History struct {
 
 // Open continues the history in the store until the term ends.
 func Open(ctx context.Context, cfg Config) (*History, error) {
+	if cfg.Observer == nil {
+		cfg.Observer = nobody{}
+	}
 	h := &History{
 		cfg: cfg, queue: make(chan *api.HistoryEntry, maxQueued), progress: make(chan struct{}),
 		damages: map[string]bool{}, failures: map[string]string{},
@@ -97,6 +102,7 @@ func (h *History) Record(e *api.HistoryEntry) {
 // record is Record for a caller that holds mu.
 func (h *History) record(e *api.HistoryEntry) {
 	e.Number, e.UnixNs, e.Text = h.queued+1, time.Now().UnixNano(), clip(e.GetText())
+	h.cfg.Observer.Recorded(e)
 	select {
 	case h.queue <- e:
 		h.queued++

@@ -29,6 +29,8 @@ const maxListed = 1000
 type Result struct {
 	Text       string
 	Checkpoint string // ID of the checkpoint that it has taken, or restarted from
+
+	Report *api.Event // for the Observer; may be nil
 }
 
 // running is an operation in progress.
@@ -60,7 +62,9 @@ func (h *History) Run(ctx context.Context, op *api.Operation, do func(ctx contex
 	h.running = append(h.running, r)
 	h.mu.Unlock()
 
-	result, err := do(context.WithValue(ctx, runningKey{}, Asker{ID: op.GetId(), By: op.GetBy()}))
+	observed, end := h.cfg.Observer.Begin(ctx, op)
+	result, err := do(context.WithValue(observed, runningKey{}, Asker{ID: op.GetId(), By: op.GetBy()}))
+	defer end(result, err) // when op is complete, and mu is free
 
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
@@ -12,6 +13,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/timeline"
 )
 
 // Raise brings up the guests of one cluster, for one operation. The caller has claimed the cluster.
@@ -34,14 +36,13 @@ type Raise struct {
 	incarnation deploy.Incarnation // of the latest attempt
 	replaced    replaced
 	lazy        bool // guests of the latest attempt may have lazy memory
-	steps       steps
+	made        time.Time
+	steps       *timeline.Timeline // set by follow
 }
 
 // Raise returns a Raise in the phase Planning.
 func (l *Leader) Raise(o Order) *Raise {
-	r := &Raise{Leader: l, Order: o}
-	r.steps.begin(stepPlan)
-	return r
+	return &Raise{Leader: l, Order: o, made: time.Now()}
 }
 
 // Phase returns how far the Raise has come.
@@ -95,6 +96,7 @@ func (r *Raise) Check(ctx context.Context, plan Plan) error {
 	if err != nil {
 		return err
 	}
+	r.follow(ctx)
 	r.step(deploy.StepCheck)
 	for _, note := range plan.Notes {
 		r.Progress(&api.Event{Step: deploy.StepCheck, Text: note})
@@ -126,18 +128,21 @@ type Result struct {
 // Once it is about to end guests that may be running, it continues even if the caller
 // disconnects: nobody wants a cluster without guests.
 func (r *Raise) Run(ctx context.Context, plan Plan) (Result, error) {
-	r.steps.begin(stepRecord)
+	r.follow(ctx)
+	r.steps.Begin(stepRecord)
 	if err := r.begin(ctx, plan); err != nil {
 		return Result{}, err
 	}
 	if r.Replaces() {
 		ctx = r.Term.Context()
 	}
+	ctx = timeline.Into(ctx, r.steps)
 	if err := r.clear(ctx, plan); err != nil {
 		return Result{}, err
 	}
 	up, err := r.bringUp(ctx, plan)
-	up.Steps = r.steps.all()
+	r.steps.End()
+	up.Steps = r.steps.Times()
 	if !Uncertain(err) || r.Term.Context().Err() != nil {
 		return up, err
 	}

@@ -1,48 +1,30 @@
 package incarnate
 
 import (
-	"slices"
-	"time"
+	"context"
 
 	"fermata/protocol/api"
+	"fermata/protocol/timeline"
 )
 
-// Steps of a Raise that call no node.
-const (
-	stepPlan   = "plan"
-	stepRecord = "record"
-)
+// stepRecord is a step of a Raise that calls no node.
+const stepRecord = "record"
 
-// steps measures the steps of a Raise. A step that is repeated adds to its first time.
-type steps struct {
-	names []string
-	took  []time.Duration
-	now   int // index of the present step
-	since time.Time
+// follow makes the Raise continue the timeline of the operation that ctx belongs to, if there is one.
+func (r *Raise) follow(ctx context.Context) {
+	if t := timeline.From(ctx); t != nil {
+		r.steps = t
+	} else if r.steps == nil {
+		r.steps = timeline.New(nil, nil)
+	}
+	r.steps.Backdate(r.made)
 }
 
-// begin ends the present step, and begins one.
-func (s *steps) begin(name string) {
-	now := time.Now()
-	if len(s.names) > 0 {
-		s.took[s.now] += now.Sub(s.since)
-	}
-	if s.now, s.since = slices.Index(s.names, name), now; s.now < 0 {
-		s.now, s.names, s.took = len(s.names), append(s.names, name), append(s.took, 0)
-	}
-}
-
-// all returns the times so far.
-func (s *steps) all() (times []*api.StepTime) {
-	s.begin(s.names[s.now])
-	for i, name := range s.names {
-		times = append(times, &api.StepTime{Step: name, Us: uint64(s.took[i].Microseconds())})
-	}
-	return times
-}
+// Timeline returns the steps so far. It is nil before Check and Run.
+func (r *Raise) Timeline() *timeline.Timeline { return r.steps }
 
 // step begins a step that the operator sees.
 func (r *Raise) step(name string) {
-	r.steps.begin(name)
+	r.steps.Begin(name)
 	r.Progress(&api.Event{Step: name})
 }

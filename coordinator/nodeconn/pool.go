@@ -21,6 +21,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/identity"
+	"fermata/protocol/timeline"
 )
 
 // redial sets how quickly a broken connection is replaced. A restarted agent must be found
@@ -35,6 +36,7 @@ var redial = grpc.ConnectParams{
 // Concurrency: safe for use by several goroutines.
 type Pool struct {
 	identity *identity.Identity // immutable; nil: plain text
+	traced   bool               // see Trace
 
 	mu     sync.Mutex
 	conns  map[string]*nodeConn // by node name; guarded by mu
@@ -51,6 +53,9 @@ type nodeConn struct {
 func New(id *identity.Identity) *Pool {
 	return &Pool{identity: id, conns: make(map[string]*nodeConn)}
 }
+
+// Trace makes calls continue the trace of their operation. Call it before Client.
+func (p *Pool) Trace() { p.traced = true }
 
 // Client returns a client for a node without waiting for a connection. A node that has
 // moved to another address gets a new connection. The outcome of calls in flight on the old
@@ -84,6 +89,9 @@ func (p *Pool) dial(name, at string) (*grpc.ClientConn, error) {
 		// configurations, which DNS could supply.
 		grpc.WithDisableServiceConfig(),
 	)
+	if p.traced {
+		opts = append(opts, timeline.DialOptions()...)
+	}
 	if p.identity != nil {
 		opts = append(opts, p.identity.DialOption(identity.RoleAgent, name))
 	} else {

@@ -75,7 +75,11 @@ func (r *restart) arrive(ctx context.Context, result *api.Event) (*api.Event, er
 	follows := r.Term.Go(func() {
 		defer stop()
 		defer cancel()
-		a.end(a.follow(lasts))
+		steps := r.up.Timeline()
+		steps.Begin(stepArrive)
+		result, err := a.follow(lasts)
+		steps.End()
+		a.end(result, err)
 	})
 	if !follows || !a.awaits {
 		return result, nil

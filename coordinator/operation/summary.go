@@ -17,7 +17,7 @@ import (
 // summary describes the result of an operation for the history. result may be nil.
 func summary(result *api.Event) history.Result {
 	if c := result.GetCheckpoint(); c != nil {
-		return history.Result{Text: strings.Join(append([]string{"took " + c.GetId()}, c.GetWarnings()...), "; "), Checkpoint: c.GetId()}
+		return history.Result{Text: strings.Join(append([]string{"took " + c.GetId()}, c.GetWarnings()...), "; "), Checkpoint: c.GetId(), Report: result}
 	}
 	report := result.GetRestart()
 	if report == nil {
@@ -27,7 +27,7 @@ func summary(result *api.Event) history.Result {
 	if lost := time.Duration(report.GetLostWorkMs()) * time.Millisecond; lost > 0 {
 		texts = append(texts, fmt.Sprintf("up to %s of work are lost", lost.Round(100*time.Millisecond)))
 	}
-	return history.Result{Text: strings.Join(append(texts, report.GetWarnings()...), "; "), Checkpoint: report.GetCheckpointId()}
+	return history.Result{Text: strings.Join(append(texts, report.GetWarnings()...), "; "), Checkpoint: report.GetCheckpointId(), Report: result}
 }
 
 // outcome finds out what has become of an operation that had to be recovered.

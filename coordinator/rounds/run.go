@@ -17,6 +17,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/timeline"
 	"fermata/protocol/wait"
 )
 
@@ -85,6 +86,7 @@ func (d *Driver) newRun(lead *round.Lead, job Job) *run {
 // loop drives the Lead until it is over.
 func (r *run) loop(ctx, asked context.Context) {
 	over := make(chan struct{})
+	ctx = timeline.Into(ctx, timeline.From(asked))
 	work, cancelWork := context.WithCancel(ctx)
 	r.forward, r.cancelForward = context.WithCancel(work)
 	defer func() {
@@ -131,6 +133,9 @@ func (r *run) perform(ctx context.Context, post func(func())) {
 		ready := r.lead.Ready()
 		var failed error // error injected by a test
 		if ready.Persist != nil {
+			if phase := ready.Persist.Phase; phase != round.PhaseOver {
+				timeline.From(ctx).Begin(phase.String())
+			}
 			failed = failpoint.Inject(ctx, reached(*ready.Persist))
 			if !r.store(ctx, *ready.Persist) {
 				r.lead.Fenced()

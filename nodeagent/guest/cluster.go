@@ -11,6 +11,7 @@ import (
 
 	"fermata/nodeagent/journal"
 	"fermata/protocol/round"
+	"fermata/protocol/timeline"
 )
 
 // Cluster is the part of a cluster that runs on this node.
@@ -20,6 +21,8 @@ type Cluster struct {
 	// Wired is the incarnation of the data plane that the guests are connected to. Only the holder
 	// of the cluster's turn may access it.
 	Wired string
+
+	Call timeline.Latest // span of the coordinator's latest call in a round
 
 	journal *journal.Journal    // immutable
 	turn    *semaphore.Weighted // of weight 1; serialises create, release and destroy, see TakeTurn

@@ -19,6 +19,7 @@ import (
 	"fermata/nodeagent/wire"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/nodeagent/observe"
 )
 
 // Node holds what the rounds of all clusters on this node share. Its fields are immutable.
@@ -39,6 +40,8 @@ type Node struct {
 	// AtOnce is how many guests are cut at a time in a coloured cut. Each needs a processor, or its
 	// pause gets longer. The other guests run normally meanwhile.
 	AtOnce int
+
+	Observer *observe.Observer // may be nil
 }
 
 // Start makes the node take part in the cluster's rounds. record is the newest journal record of

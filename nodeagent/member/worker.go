@@ -39,7 +39,8 @@ type worker struct {
 
 	usage       map[string]usage // of each guest, when its last image was stored
 	storedBases map[repository.Ref]storedBase
-	leftOut     bool // the data plane may lack some peers; see leaveOutLost
+	leftOut     bool      // the data plane may lack some peers; see leaveOutLost
+	idle        time.Time // when the last observed action ended
 
 	mu      sync.Mutex
 	queue   round.Queue        // guarded by mu
@@ -157,7 +158,9 @@ func (w *worker) do(workerCtx, ctx context.Context, a round.Action) error {
 	if present != nil && !present.belongsTo(epoch) {
 		present = nil
 	}
+	observed := w.observe(a, present, begun)
 	next, err := w.advance(workerCtx, ctx, present, a)
+	observed.end(err)
 	if err != nil {
 		return err
 	}

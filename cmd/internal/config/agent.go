@@ -56,6 +56,9 @@ type Agent struct {
 	NATForJobs     bool     `yaml:"nat_for_jobs"`
 	ForwardAddress string   `yaml:"forward_address"`
 
+	Metrics Metrics `yaml:"metrics"`
+	Traces  Traces  `yaml:"traces"`
+
 	JobsDir    string   `yaml:"jobs_dir"`
 	JobBridges []string `yaml:"job_bridges"`
 }

@@ -44,6 +44,9 @@ type Coordinator struct {
 	} `yaml:"on_event"`
 	Fence Command `yaml:"fence"`
 
+	Metrics Metrics `yaml:"metrics"`
+	Traces  Traces  `yaml:"traces"`
+
 	JobExpiry time.Duration `yaml:"job_expiry"`
 	JobLimits struct {
 		Clusters      int   `yaml:"clusters"`

@@ -11,6 +11,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/monitor"
 	"fermata/imageio/repository"
 	"fermata/nodeagent"
 	"fermata/nodeagent/admission"
@@ -84,6 +85,8 @@ when the node has neither an agent nor a guest.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			env.OnInterrupt("the agent ends, and the guests keep running")
+			systemd := monitor.NotifySystemd(env.Getenv)
+			defer systemd.Close()
 			var f config.Agent
 			if err := config.Read(file, &f); err != nil {
 				return err
@@ -110,6 +113,12 @@ when the node has neither an agent nor a guest.`,
 			if err := armFailpoints(env, f.StateDir); err != nil {
 				return err
 			}
+			m, err := monitor.New(cmd.Context(), monitorConfig(identity.RoleAgent, f.Name, cfg.Identity, f.Metrics, f.Traces, logger))
+			if err != nil {
+				return fault.Wrap(fault.Invalid, err, "%s", file)
+			}
+			defer m.Close()
+			cfg.Metrics, cfg.Tracer = m.Metrics(), m.Tracer()
 			a, err := nodeagent.New(cfg)
 			if err != nil {
 				return fault.Wrap(fault.Invalid, err, "%s", file)
@@ -118,7 +127,7 @@ when the node has neither an agent nor a guest.`,
 				logger.Warn("the configuration offers more memory than there is", "problem", err)
 			}
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
-			return endedAsAsked(cmd.Context(), a.Run(cmd.Context()))
+			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), a, systemd))
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "/etc/fermata/agent.yaml", "config `FILE`")

@@ -50,6 +50,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	}
 	c.repository(ctx, cfg.Repository, key, installation)
 	c.agentAddresses(ctx, f)
+	c.monitoring(ctx, identity.RoleAgent, f.Metrics, f.Traces, f.Plaintext)
 	c.coordinators(ctx, f, id)
 	c.agentDirectories(f)
 	c.memory(f)

@@ -44,6 +44,7 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	}
 	c.repository(ctx, cfg.Repository, f.Repository.Key, installation)
 	c.coordinatorAddresses(ctx, f)
+	c.monitoring(ctx, identity.RoleCoordinator, f.Metrics, f.Traces, f.Plaintext)
 	if etcdErr != nil {
 		c.add("etcd", "", etcdErr)
 	} else {

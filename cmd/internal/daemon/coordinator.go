@@ -15,6 +15,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/monitor"
 	"fermata/coordinator"
 	"fermata/coordinator/etcdembed"
 	"fermata/coordinator/history"
@@ -187,6 +188,8 @@ cannot take checkpoints or restart clusters.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			env.OnInterrupt("the coordinator ends, and the guests keep running")
+			systemd := monitor.NotifySystemd(env.Getenv)
+			defer systemd.Close()
 			var f config.Coordinator
 			if err := config.Read(file, &f); err != nil {
 				return err
@@ -205,12 +208,18 @@ cannot take checkpoints or restart clusters.`,
 			if err := armFailpoints(env, filepath.Dir(file)); err != nil {
 				return err
 			}
+			m, err := monitor.New(cmd.Context(), monitorConfig(identity.RoleCoordinator, "", cfg.Identity, f.Metrics, f.Traces, logger))
+			if err != nil {
+				return fault.Wrap(fault.Invalid, err, "%s", file)
+			}
+			defer m.Close()
+			cfg.Metrics, cfg.Tracer = m.Metrics(), m.Tracer()
 			c, err := coordinator.New(cfg)
 			if err != nil {
 				return fault.Wrap(fault.Invalid, err, "%s", file)
 			}
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
-			return endedAsAsked(cmd.Context(), c.Run(cmd.Context()))
+			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), c, systemd))
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "/etc/fermata/coordinator.yaml", "config `FILE`")

@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -68,6 +69,9 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 			cfg.Logger, cfg.LogLevel = logger, log.level
 			cfg.Ready = func(socket string) {
 				fmt.Fprintf(env.Stderr, "the lab is running, with its coordinator at unix:%s; to use it from another terminal, add --lab %s\n", socket, cfg.Dir)
+				if cfg.Metrics {
+					fmt.Fprintf(env.Stderr, "to scrape it, run: nsenter -n -t %d prometheus --config.file %s\n", os.Getpid(), lab.PrometheusConfig(cfg.Dir))
+				}
 			}
 			return endedAsAsked(cmd.Context(), lab.Run(cmd.Context(), cfg))
 		},
@@ -88,6 +92,8 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.Int64Var(&cfg.NodeMemoryMiB, "node-memory", 4096, "each node's memory for guests, in `MiB`")
 	f.Int64Var(&cfg.NodeCaptureMiB, "node-capture", 1024, "each node's memory for copies, in `MiB`")
 	f.Int64Var(&cfg.NodeScratchMiB, "node-scratch", 0, "limit of each node's scratch files, in `MiB`")
+	f.BoolVar(&cfg.Metrics, "metrics", false, "serve metrics, and write DIR/prometheus.yml")
+	f.StringVar(&cfg.Traces, "traces", "", "send traces to the collector at `unix:PATH`")
 	log.add(cmd)
 	verb.Require(cmd, "dir")
 	return cmd

@@ -35,6 +35,8 @@ type coordinatorSettings struct {
 	CA          string        `yaml:"ca"`
 	Etcd        etcdSettings  `yaml:"etcd"`
 	Lease       time.Duration `yaml:"node_lease_ttl,omitempty"`
+
+	Monitor monitorSettings `yaml:",inline"`
 }
 
 type etcdSettings struct {
@@ -66,6 +68,7 @@ func (l *lab) startCoordinator(i int, ns *netns.NsHandle) (*daemon, error) {
 		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Lease: l.cfg.Lease,
 		Listen:      []string{"unix:" + l.layout.socket(i), l.coordinatorAddresses()[i]},
 		Certificate: certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
+		Monitor: l.monitorSettings(l.coordinatorIP(i)),
 	}
 	switch {
 	case l.cfg.runsEtcd():

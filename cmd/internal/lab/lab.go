@@ -70,6 +70,9 @@ type Config struct {
 	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
 	NodeScratchMiB int64 // each node's scratch_mib
 
+	Metrics bool   // the daemons serve metrics and profiles; see PrometheusConfig
+	Traces  string // unix:PATH of a collector of traces
+
 	Exe      string // the fermata binary; default: this one
 	LogLevel string // log level of the daemons; default info
 	Logger   hclog.Logger
@@ -139,7 +142,7 @@ func (c *Config) Validate() error {
 	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
 		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
 	}
-	return errors.Join(append(errs, layout{c.Dir}.check())...)
+	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces())...)
 }
 
 // Check returns an error if Run would refuse cfg. It changes nothing.
@@ -243,6 +246,9 @@ func (l *lab) prepare(ctx context.Context) error {
 			return fmt.Errorf("create node directory: %w", err)
 		}
 	}
+	if err := l.writePrometheusConfig(); err != nil {
+		return err
+	}
 	key, err := l.repositoryKey()
 	if err != nil {
 		return err
@@ -310,6 +316,8 @@ type agentSettings struct {
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 	JobsDir      string   `yaml:"jobs_dir"`
+
+	Monitor monitorSettings `yaml:",inline"`
 }
 
 func (l *lab) startAgent(name string, n host) (*daemon, error) {
@@ -331,6 +339,7 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		AllowedPaths: []string{"/"},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
 		JobsDir:      filepath.Join(dir, "jobs"),
+		Monitor:      l.monitorSettings(n.addr),
 	})
 	if err != nil {
 		return nil, err

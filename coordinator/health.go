@@ -1,0 +1,54 @@
+package coordinator
+
+import (
+	"context"
+
+	"fermata/coordinator/observe"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// Started reports whether Run has its addresses. It may still wait for etcd or the repository.
+func (c *Coordinator) Started() bool { return c.Addresses() != nil }
+
+// Ping returns unless the coordinator is deadlocked. It takes the locks that all work needs, and depends on nothing
+// outside the process.
+func (c *Coordinator) Ping() {
+	c.mu.Lock()
+	l := c.present
+	c.mu.Unlock()
+	if l != nil {
+		_ = l.nodes.Lost("")
+		_ = l.term.Claimed("")
+		l.history.Cancel(func(*api.Operation) bool { return false })
+	}
+}
+
+// Ready returns nil if the coordinator serves calls, etcd answers, and this or another coordinator leads. Otherwise it
+// returns the reason.
+func (c *Coordinator) Ready(ctx context.Context) error {
+	if !c.serves.Load() {
+		return fault.New(fault.Unavailable, "waiting for etcd or the repository, or shutting down")
+	}
+	leader, err := c.elector.Leader(ctx)
+	if err != nil {
+		return fault.Wrap(fault.Unavailable, err, "find the leader")
+	}
+	c.mu.Lock()
+	leads := c.present != nil
+	c.mu.Unlock()
+	if !leads && (leader == "" || leader == c.advertised()) {
+		return fault.New(fault.Unavailable, "no coordinator leads yet")
+	}
+	return nil
+}
+
+// observe reports the state of the site as metrics while the term lasts.
+func (c *Coordinator) observe(l *leadership) {
+	l.term.Go(func() {
+		c.observer.Lead(l.term.Context(), observe.Leader{
+			Store: c.store, Nodes: l.nodes, History: l.history, Archive: c.archive,
+			LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock,
+		})
+	})
+}

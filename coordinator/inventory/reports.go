@@ -1,0 +1,30 @@
+package inventory
+
+import (
+	"time"
+
+	"fermata/protocol/api"
+)
+
+// Report is what the leader has last heard from a node.
+type Report struct {
+	Node  *api.NodeInfo // must not be changed
+	Heard time.Time     // the beginning of the term, if the node has not registered since
+	Lost  bool
+}
+
+// Reports returns those of all nodes, in no order. It does not read the store.
+func (r *Registry) Reports() []Report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := make([]Report, 0, len(r.reported))
+	for name, info := range r.reported {
+		heard, registered := r.heard[name]
+		if !registered {
+			heard = r.begun
+		}
+		_, lost := r.lost[name]
+		all = append(all, Report{Node: info, Heard: heard, Lost: lost})
+	}
+	return all
+}

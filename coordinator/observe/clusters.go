@@ -1,0 +1,181 @@
+package observe
+
+import (
+	"bytes"
+	"cmp"
+	"sync"
+	"time"
+
+	"fermata/coordinator/schedule"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/status"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+)
+
+const (
+	// maxNamed bounds the clusters that have series of their own.
+	maxNamed = 1000
+
+	// Labels for groups of clusters. No cluster can have such a name.
+	jobs   = "(jobs)"
+	others = "(others)" // beyond maxNamed
+
+	stable = "stable" // the level of checkpoints in the repository
+)
+
+var (
+	clusters = &gauge{"fermata_clusters", "Clusters by the state that operations have left them in.", []string{"state"}}
+	age      = &gauge{
+		"fermata_cluster_checkpoint_age_seconds", "Time since the newest checkpoint of a cluster that should run.",
+		[]string{"cluster", "level"},
+	}
+	atRisk = &gauge{
+		"fermata_cluster_work_at_risk_seconds", "Time since the newest checkpoint, or since the start if that is later.",
+		[]string{"cluster", "level"},
+	}
+	interval = &gauge{
+		"fermata_cluster_checkpoint_interval_seconds", "Time between automatic checkpoints, if there are any.",
+		[]string{"cluster", "level"},
+	}
+	failures = &gauge{
+		"fermata_cluster_checkpoint_failures", "Automatic checkpoints that have failed in a row.", []string{"cluster"},
+	}
+	down = &gauge{
+		"fermata_cluster_failed", "Clusters that should run but have failed, by the phase of their recovery.",
+		[]string{"cluster", "phase"},
+	}
+)
+
+// exposure is what a cluster would lose at one level.
+type exposure struct {
+	last     time.Time // of the newest checkpoint; zero: there is none
+	atRisk   time.Duration
+	interval time.Duration // 0: there is no schedule
+}
+
+// exposureOf returns the exposure of a cluster whose newest checkpoint was begun at last.
+func exposureOf(c store.Cluster, last time.Time, every time.Duration, now time.Time) *exposure {
+	since := last
+	if c.Lineage.Begun.After(since) {
+		since = c.Lineage.Begun
+	}
+	if since.IsZero() { // an earlier version has started it
+		since = c.Created
+	}
+	return &exposure{last: last, atRisk: max(now.Sub(since), 0), interval: every}
+}
+
+// worse returns the exposure that stands for a group: the one that is further behind its schedule. Either may be nil.
+func worse(a, b *exposure) *exposure {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	scheduled := cmp.Compare(min(a.interval, 1), min(b.interval, 1))
+	if cmp.Or(scheduled, cmp.Compare(a.atRisk-2*a.interval, b.atRisk-2*b.interval)) < 0 {
+		return b
+	}
+	return a
+}
+
+// group is one cluster, or all that share a label.
+type group struct {
+	levels   map[string]*exposure
+	failures int
+	failed   map[string]int // by phase
+}
+
+func (g *group) add(c store.Cluster, plan spec.Schedule, now time.Time) {
+	g.failures = max(g.failures, c.Checkpoints.Failures)
+	if c.Recovery.Phase != store.Healthy {
+		g.failed[string(c.Recovery.Phase)]++
+	} else if c.State == api.ClusterState_CLUSTER_STATE_BROKEN {
+		g.failed[status.Word(c.State)]++
+	}
+	every := schedule.IntervalOf(plan, c, now)
+	g.levels[stable] = worse(g.levels[stable], exposureOf(c, c.Checkpoints.Last, every, now))
+}
+
+func (s scrape) clusters(records []store.Cluster, plans map[string]plan, now time.Time) {
+	states := map[api.ClusterState]float64{
+		api.ClusterState_CLUSTER_STATE_STOPPED: 0, api.ClusterState_CLUSTER_STATE_RUNNING: 0,
+		api.ClusterState_CLUSTER_STATE_BROKEN: 0,
+	}
+	groups := map[string]*group{}
+	for _, c := range records {
+		states[c.State]++
+		label := c.Name
+		switch isJob := store.IsJobCluster(c.Name); {
+		case !c.ShouldRun(), isJob && !c.Job.Runs():
+			continue
+		case isJob:
+			label = jobs
+		case len(groups) >= maxNamed:
+			label = others
+		}
+		if groups[label] == nil {
+			groups[label] = &group{levels: map[string]*exposure{}, failed: map[string]int{}}
+		}
+		groups[label].add(c, plans[c.Name].schedule, now)
+	}
+	for state, n := range states {
+		s.add(clusters, n, status.Word(state))
+	}
+	for label, g := range groups {
+		s.group(label, g, now)
+	}
+}
+
+func (s scrape) group(label string, g *group, now time.Time) {
+	s.add(failures, float64(g.failures), label)
+	for phase, n := range g.failed {
+		s.add(down, float64(n), label, phase)
+	}
+	for level, e := range g.levels {
+		s.add(atRisk, e.atRisk.Seconds(), label, level)
+		if !e.last.IsZero() {
+			s.add(age, max(now.Sub(e.last), 0).Seconds(), label, level)
+		}
+		if e.interval > 0 {
+			s.add(interval, e.interval.Seconds(), label, level)
+		}
+	}
+}
+
+// schedules keeps the schedules from one scrape to the next, because decoding the specifications would take most of
+// its time.
+type schedules struct {
+	mu   sync.Mutex
+	last map[string]plan // by cluster; guarded by mu, but immutable itself
+}
+
+// plan is the schedule in a specification.
+type plan struct {
+	spec     []byte
+	schedule spec.Schedule
+}
+
+// of returns the plans of the clusters that should run. A damaged specification has no schedule.
+func (s *schedules) of(records []store.Cluster) map[string]plan {
+	s.mu.Lock()
+	last := s.last
+	s.mu.Unlock()
+	plans := make(map[string]plan, len(last))
+	for _, c := range records {
+		if !c.ShouldRun() {
+			continue
+		}
+		p := last[c.Name]
+		if !bytes.Equal(p.spec, c.Spec) {
+			p = plan{spec: c.Spec}
+			if decoded, err := spec.Stored(c.Name, c.Spec); err == nil {
+				p.schedule = decoded.Policies.Checkpoint
+			}
+		}
+		plans[c.Name] = p
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last = plans
+	return plans
+}

@@ -1,0 +1,81 @@
+package observe
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+)
+
+var now = time.Unix(1e9, 0)
+
+// running returns a cluster that has run for an hour, and whose newest checkpoint has an age.
+func running(name, every string, age time.Duration) store.Cluster {
+	c := store.Cluster{
+		Name: name, State: api.ClusterState_CLUSTER_STATE_RUNNING, Lineage: store.Lineage{Begun: now.Add(-time.Hour)},
+		Spec: fmt.Appendf(nil, "name: %s\nguests: [{name: g, memory: 16MiB, kernel: /k}]\n"+
+			"policies: {checkpoint: {every: %s}}\n", name, every),
+	}
+	if age > 0 {
+		c.Checkpoints.Last = now.Add(-age)
+	}
+	if store.IsJobCluster(name) {
+		c.Job = store.Job{UID: 1000, ID: "1", Attempt: 1}
+	}
+	return c
+}
+
+func collector(records ...store.Cluster) prometheus.Collector {
+	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), now)
+	})
+}
+
+func wantSeries(t *testing.T, c prometheus.Collector, g *gauge, series ...string) {
+	t.Helper()
+	want := fmt.Sprintf("# HELP %s %s\n# TYPE %[1]s gauge\n", g.name, g.help)
+	for _, s := range series {
+		want += g.name + s + "\n"
+	}
+	if err := testutil.CollectAndCompare(c, strings.NewReader(want), g.name); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestClusters_WorkAtRiskBeginsWithTheIncarnation(t *testing.T) {
+	stopped := running("stopped", "1m", time.Minute)
+	stopped.State = api.ClusterState_CLUSTER_STATE_STOPPED
+	c := collector(running("new", "never", 0), running("resumed", "1m", 24*time.Hour), stopped)
+	wantSeries(t, c, age, `{cluster="resumed",level="stable"} 86400`)
+	wantSeries(t, c, atRisk, `{cluster="new",level="stable"} 3600`, `{cluster="resumed",level="stable"} 3600`)
+	wantSeries(t, c, interval, `{cluster="resumed",level="stable"} 60`)
+}
+
+func TestClusters_JobsShareTheSeriesOfTheLatest(t *testing.T) {
+	late, ended := running("job-1000-late", "1m", 10*time.Minute), running("job-1000-ended", "1m", time.Hour)
+	late.Recovery.Phase, ended.Job.Ended = store.Asked, now
+	records := []store.Cluster{running("job-1000-never", "never", 0), late, ended}
+	for i := range 2000 {
+		records = append(records, running(fmt.Sprint("job-1000-", i), "1h", 50*time.Minute))
+	}
+	c := collector(records...)
+	wantSeries(t, c, atRisk, `{cluster="(jobs)",level="stable"} 600`)
+	wantSeries(t, c, interval, `{cluster="(jobs)",level="stable"} 60`)
+	wantSeries(t, c, down, `{cluster="(jobs)",phase="asked"} 1`)
+}
+
+func TestClusters_NamesAreBounded(t *testing.T) {
+	var records []store.Cluster
+	for i := range maxNamed + 50 {
+		records = append(records, running(fmt.Sprint("c", i), "1m", time.Second))
+	}
+	if n := testutil.CollectAndCount(collector(records...), atRisk.name); n != maxNamed+1 {
+		t.Errorf("%d series, want %d and one for the others", n, maxNamed)
+	}
+}
