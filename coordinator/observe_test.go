@@ -95,7 +95,8 @@ func TestMetrics_FollowTheLeader(t *testing.T) {
 	l.await("the verification is reported", func() bool { return metric(first, verified) > 0 })
 	l.change = func(cfg *coordinator.Config) { cfg.Metrics = second }
 	l.standby(1)
-	if leads, nodes := metric(second, "fermata_leader"), metric(second, "fermata_nodes"); leads != 0 || !math.IsNaN(nodes) {
+	leads, nodes := metric(second, "fermata_leader"), metric(second, "fermata_nodes")
+	if leads != 0 || !math.IsNaN(nodes) {
 		t.Errorf("the standby reports that it leads: %v, and %v nodes", leads, nodes)
 	}
 	leader.stop()

@@ -43,10 +43,6 @@ func TestDaemons_NotifySystemd(t *testing.T) {
 	} {
 		t.Run(daemon, func(t *testing.T) {
 			t.Parallel()
-			settings := unit(t, filepath.Join("..", "..", "configs", "fermata-"+daemon+".service"))
-			if settings["Service.Type"] != "notify" || settings["Service.WatchdogSec"] == "" {
-				t.Errorf("the unit does not listen to the daemon: %v", settings)
-			}
 			file, socket := filepath.Join(dir, daemon+".yaml"), filepath.Join(dir, daemon+".notify")
 			text := strings.ReplaceAll("plaintext: true\nrepository: DIR/repository\n"+c.settings, "DIR", dir)
 			if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

@@ -3,9 +3,12 @@ package observe
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"sync"
 	"time"
 
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/recovery"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
@@ -85,18 +88,47 @@ type group struct {
 	failed   map[string]int // by phase
 }
 
-func (g *group) add(c store.Cluster, plan spec.Schedule, now time.Time) {
+// census has the nodes by name.
+type census map[string]inventory.Report
+
+var errLost = errors.New("the node is lost")
+
+// fails reports whether a running cluster has lost a node or a guest. Its record says so only if it has a policy for
+// recovery.
+func (n census) fails(c store.Cluster) bool {
+	var its []*api.NodeInfo
+	for _, name := range c.AssignedNodes() {
+		if r, known := n[name]; known {
+			its = append(its, r.Node)
+		}
+	}
+	f, _ := recovery.Observe(c, inventory.Registered(its), func(node string) error {
+		if n[node].Lost {
+			return errLost
+		}
+		return nil
+	})
+	return f.Causes != 0
+}
+
+func (g *group) add(c store.Cluster, plan spec.Schedule, nodes census, now time.Time) {
 	g.failures = max(g.failures, c.Checkpoints.Failures)
-	if c.Recovery.Phase != store.Healthy {
+	switch {
+	case c.Recovery.Phase != store.Healthy:
 		g.failed[string(c.Recovery.Phase)]++
-	} else if c.State == api.ClusterState_CLUSTER_STATE_BROKEN {
-		g.failed[status.Word(c.State)]++
+	case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
+	case nodes.fails(c):
+		g.failed[string(store.Ignored)]++
 	}
 	every := schedule.IntervalOf(plan, c, now)
 	g.levels[stable] = worse(g.levels[stable], exposureOf(c, c.Checkpoints.Last, every, now))
 }
 
-func (s scrape) clusters(records []store.Cluster, plans map[string]plan, now time.Time) {
+func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports []inventory.Report, now time.Time) {
+	nodes := make(census, len(reports))
+	for _, r := range reports {
+		nodes[r.Node.GetName()] = r
+	}
 	states := map[api.ClusterState]float64{
 		api.ClusterState_CLUSTER_STATE_STOPPED: 0, api.ClusterState_CLUSTER_STATE_RUNNING: 0,
 		api.ClusterState_CLUSTER_STATE_BROKEN: 0,
@@ -116,7 +148,7 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, now tim
 		if groups[label] == nil {
 			groups[label] = &group{levels: map[string]*exposure{}, failed: map[string]int{}}
 		}
-		groups[label].add(c, plans[c.Name].schedule, now)
+		groups[label].add(c, plans[c.Name].schedule, nodes, now)
 	}
 	for state, n := range states {
 		s.add(clusters, n, status.Word(state))

@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 )
@@ -31,9 +32,11 @@ func running(name, every string, age time.Duration) store.Cluster {
 	return c
 }
 
+var reports = []inventory.Report{{Node: &api.NodeInfo{Name: "alive"}}, {Node: &api.NodeInfo{Name: "lost"}, Lost: true}}
+
 func collector(records ...store.Cluster) prometheus.Collector {
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), now)
+		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), reports, now)
 	})
 }
 
@@ -68,6 +71,12 @@ func TestClusters_JobsShareTheSeriesOfTheLatest(t *testing.T) {
 	wantSeries(t, c, atRisk, `{cluster="(jobs)",level="stable"} 600`)
 	wantSeries(t, c, interval, `{cluster="(jobs)",level="stable"} 60`)
 	wantSeries(t, c, down, `{cluster="(jobs)",phase="asked"} 1`)
+}
+
+func TestClusters_FailWithoutAPolicyForRecovery(t *testing.T) {
+	well, hit := running("well", "never", 0), running("hit", "never", 0)
+	well.Assignments, hit.Assignments = map[string]string{"g": "alive"}, map[string]string{"g": "lost"}
+	wantSeries(t, collector(well, hit), down, `{cluster="hit",phase="ignored"} 1`)
 }
 
 func TestClusters_NamesAreBounded(t *testing.T) {

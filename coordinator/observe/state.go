@@ -110,11 +110,12 @@ func (o state) Collect(to chan<- prometheus.Metric) {
 	defer cancel()
 	records, err := t.Store.Clusters(ctx)
 	s.add(storeUp, truth(err == nil))
+	reports := t.Nodes.Reports()
 	if err == nil || len(records) > 0 {
-		s.clusters(records, t.schedules.of(records), t.Clock.Now())
+		s.clusters(records, t.schedules.of(records), reports, t.Clock.Now())
 	}
 	s.add(leaseTTL, t.LeaseTTL.Seconds())
-	s.nodes(t.Nodes.Reports())
+	s.nodes(reports)
 	t.repository.collect(s)
 }
 

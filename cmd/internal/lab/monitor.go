@@ -13,9 +13,6 @@ import (
 // portMetrics is the port at which each daemon serves metrics. No two daemons share an address.
 const portMetrics = 7490
 
-// scraper is the prefix of the certificate with which Prometheus reads the metrics.
-const scraper = "prometheus"
-
 // monitorSettings holds the settings for metrics and traces that both daemons have.
 type monitorSettings struct {
 	Metrics struct {
@@ -56,7 +53,7 @@ func (l *lab) writePrometheusConfig() error {
 		text = fmt.Appendf(text, "- job_name: fermata-%s\n  scheme: https\n  tls_config:\n    server_name: %s\n"+
 			"    ca_file: %q\n    cert_file: %q\n    key_file: %q\n  static_configs:\n  - targets:\n",
 			role, role.HostName(), filepath.Join(certs, identity.CACertFile),
-			filepath.Join(certs, scraper+".crt"), filepath.Join(certs, scraper+".key"))
+			filepath.Join(certs, "operator.crt"), filepath.Join(certs, "operator.key"))
 		for i := range count {
 			text = fmt.Appendf(text, "    - %s\n", address(at(i), portMetrics))
 		}

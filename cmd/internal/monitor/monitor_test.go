@@ -97,7 +97,8 @@ func issuer(t *testing.T) func(identity.Role) *identity.Identity {
 		t.Fatal(err)
 	}
 	return func(role identity.Role) *identity.Identity {
-		f, err := identity.Issue(dir, identity.Request{Role: role, Name: "x", Replace: true}, filepath.Join(dir, string(role)))
+		f, err := identity.Issue(dir, identity.Request{Role: role, Name: "x", Replace: true},
+			filepath.Join(dir, string(role)))
 		id, loadErr := identity.Load(f.Cert, f.Key, f.CA)
 		if err != nil || loadErr != nil {
 			t.Fatal(err, loadErr)
