@@ -365,6 +365,14 @@ func (x *Index) Has(id pack.ID) bool {
 	return ok
 }
 
+// Ordinal returns the ordinal of a pack that is in the index.
+func (x *Index) Ordinal(id pack.ID) (ordinal uint32, ok bool) {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	ordinal, ok = x.ordinals[id]
+	return ordinal, ok
+}
+
 // Remove removes packs and all objects that are located in them. It scans the whole
 // index once, so remove several packs in one call.
 func (x *Index) Remove(ids []pack.ID) {

@@ -49,9 +49,17 @@ type File struct {
 
 func (s *Store) dir() string { return filepath.Join(s.files.Path, dirName) }
 
-func (s *Store) shard(id pack.ID) string { return filepath.Join(s.dir(), id.String()[:shardDigits]) }
+func (s *Store) shard(id pack.ID) string {
+	if s.Tier != "" && id.Transient() {
+		return s.Tier
+	}
+	return filepath.Join(s.dir(), id.String()[:shardDigits])
+}
 
-func (s *Store) path(id pack.ID) string { return filepath.Join(s.shard(id), id.String()+finalSuffix) }
+// FinalName returns the name of the file of a complete pack.
+func FinalName(id pack.ID) string { return id.String() + finalSuffix }
+
+func (s *Store) path(id pack.ID) string { return filepath.Join(s.shard(id), FinalName(id)) }
 
 func (s *Store) pathOf(f File) string { return filepath.Join(s.shard(f.ID), f.name) }
 

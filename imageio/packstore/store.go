@@ -1,8 +1,7 @@
 // Package packstore keeps the packs of a repository: it creates, lists, opens and
 // removes them.
 //
-// No other package knows where packs are or how their files are named. To keep some
-// packs elsewhere, such as on cheaper storage, change only this package.
+// No other package knows where the packs of a repository are or how their files are named.
 //
 // The name of a pack's file includes the state of the pack (State). Processes on all
 // nodes agree by renaming files, without locks; FORMAT.md explains why that is safe.
@@ -33,6 +32,7 @@ var ErrPackMissing = sentinel.New("aborted", "pack is missing")
 // Concurrency: all methods may be called from any goroutine.
 type Store struct {
 	Bases basefile.Finder // immutable; opens the files that reference packs describe
+	Tier  string          // immutable; directory of the transient packs; empty: there is none
 
 	files      *durable.Dir // immutable
 	repository string       // immutable; ID of the repository, which is in every pack
@@ -82,9 +82,7 @@ func (s *Store) Create(round manifest.Round, node string, room int64) (*pack.Wri
 	if err != nil {
 		return nil, err
 	}
-	h := pack.Header{ID: id, Repository: s.repository, Cluster: round.Cluster, Epoch: round.Epoch, Node: node}
-	opt := pack.Options{Domain: s.files.Domain, Room: room}
-	p, err := pack.Create(s.files.FS, s.unfinishedPath(id, round), s.path(id), h, opt)
+	p, err := s.create(id, round, node, room)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return p, err
 	}
@@ -96,6 +94,21 @@ func (s *Store) Create(round manifest.Round, node string, room int64) (*pack.Wri
 	if err := s.files.Ensure(s.shard(id)); err != nil {
 		return nil, err
 	}
+	return s.create(id, round, node, room)
+}
+
+// CreateTransient is Create for a pack in the tier.
+func (s *Store) CreateTransient(round manifest.Round, node string) (*pack.Writer, error) {
+	id, err := pack.NewID(s.files.Names)
+	if err != nil {
+		return nil, err
+	}
+	return s.create(id.AsTransient(), round, node, 0)
+}
+
+func (s *Store) create(id pack.ID, round manifest.Round, node string, room int64) (*pack.Writer, error) {
+	h := pack.Header{ID: id, Repository: s.repository, Cluster: round.Cluster, Epoch: round.Epoch, Node: node}
+	opt := pack.Options{Domain: s.files.Domain, Room: room}
 	return pack.Create(s.files.FS, s.unfinishedPath(id, round), s.path(id), h, opt)
 }
 

@@ -41,7 +41,7 @@ func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round, packs ...
 	if err != nil {
 		return fmt.Errorf("refresh: %w", err)
 	}
-	return r.refresh(ctx, own, roundLimits)
+	return r.refresh(ctx, slices.DeleteFunc(own, pack.ID.Transient), roundLimits)
 }
 
 // refreshLimits bounds the work of a refresh for packs that nobody has asked for.

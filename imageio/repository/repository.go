@@ -60,6 +60,8 @@ import (
 type Config struct {
 	FS  vfs.FS // optional; default: the file system of the operating system
 	Dir string // required
+	// TierDir is the directory in which this node has the packs of transient checkpoints. Default: none.
+	TierDir string
 
 	Compression string // of new runs: s2 (default), zstd or none
 	RunBytes    int    // size of new runs before compression: whole pages, default 256 KiB, at most 1 MiB
@@ -199,6 +201,7 @@ type Repository struct {
 	seed  maphash.Seed // immutable; secret of the fingerprints in Images
 
 	references *referencePacks
+	transient  bool // immutable; see OnTier
 }
 
 // prepare returns a repository that has been neither created nor opened yet.
@@ -217,6 +220,7 @@ func prepare(cfg Config) (*Repository, error) {
 func (r *Repository) lookIn(files *durable.Dir) {
 	r.files = files
 	r.Packs = packstore.New(files, r.id, r.cfg.Workers, r.cfg.Bases)
+	r.Packs.Tier = r.cfg.TierDir
 	r.Catalog = catalog.New(files, r.Packs)
 }
 

@@ -340,6 +340,9 @@ func (w *Writer) append(enc pack.Encoded, b *runBuilder) (full *pack.Writer, err
 
 // create begins a pack. Callers hold mu.
 func (w *Writer) create() (*pack.Writer, error) {
+	if w.r.transient {
+		return w.r.Packs.CreateTransient(w.round, w.node)
+	}
 	room := int64(0)
 	if w.r.cfg.Preallocate && w.filled { // after a full pack, another one is likely to fill up
 		room = int64(w.r.cfg.PackBytes)
@@ -392,7 +395,7 @@ func (w *Writer) failLocked(err error) error {
 // On error: ErrPackMissing if a pack is gone. The index has then forgotten that pack, so that
 // the next round does not rely on it.
 func (w *Writer) claim(ctx context.Context, packs []string) error {
-	if len(packs) == 0 {
+	if len(packs) == 0 || w.r.transient {
 		return nil
 	}
 	if err := w.r.Claim(w.round, w.node, packs); err != nil {
