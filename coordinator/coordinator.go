@@ -32,6 +32,7 @@ import (
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/address"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -72,6 +73,7 @@ type leadership struct {
 	term       *term.Term
 	nodes      *inventory.Registry
 	operations *operation.Runner
+	tiers      *tiers.Tiers
 	keeper     *keeper.Keeper
 	history    *history.History
 	admin      nodeadmin.Admin
@@ -355,8 +357,14 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	l.nodes = inventory.New(inventory.Config{
 		Term: t, Store: c.store, Deployer: c.deployer, History: l.history, LeaseTTL: c.cfg.NodeLeaseTTL, Logger: c.log,
 	})
+	l.tiers = &tiers.Tiers{
+		Term: t, Store: c.store, Nodes: l.nodes, Conns: c.nodes, Rounds: drive, Archive: c.archive, History: l.history,
+		Admit: func(ctx context.Context, cluster string) error { return l.operations.AdmitStable(ctx, cluster) },
+		Wake:  func(cluster string) { l.keeper.Look(cluster) }, Clock: c.cfg.Clock, Logger: c.log,
+	}
 	l.operations = operation.New(operation.Config{
-		Term: t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
+		Tiers: l.tiers,
+		Term:  t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
 		History: l.history, FenceCommand: c.cfg.FenceCommand, LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
 		Admit: func(ctx context.Context, cluster string) error { return l.jobs.AdmitCheckpoint(ctx, cluster) },
 	})
@@ -367,6 +375,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
+		Transients: l.operations, Drains: l.tiers,
 	})
 	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
 	l.injector = injections.New(injections.Config{Term: t, Store: c.store, Nodes: c.nodes, History: l.history})

@@ -15,6 +15,7 @@
 //	operation    starts, stops, checkpoints and restarts clusters; a successor can finish each
 //	incarnate    replaces the guests of a cluster by those of a plan, for a start or restart
 //	keeper       checkpoints, recovers, deletes and verifies without a command
+//	tiers        chooses partners, and commits, finds and drains transient checkpoints
 //	job          gives clusters to the attempts of batch jobs
 //	nodeadmin    cordons, drains and forgets nodes
 //	injections   begins, lists and clears faults in clusters

@@ -57,7 +57,7 @@ func commandsAt(p failpoint.Point) []string {
 // command must work.
 func TestFailpoints_LeaderIsLost(t *testing.T) {
 	for _, p := range failpoint.Points() {
-		if !strings.HasPrefix(string(p), "coordinator/") {
+		if !strings.HasPrefix(string(p), "coordinator/") || p.NeedsTier() {
 			continue
 		}
 		for _, command := range commandsAt(p) {
@@ -137,7 +137,7 @@ func TestFailpoints_Election(t *testing.T) {
 // must keep running, and the next round must commit.
 func TestFailpoints_ErrorInARound(t *testing.T) {
 	for _, p := range failpoint.Points() {
-		if !strings.HasPrefix(string(p), "coordinator/") {
+		if !strings.HasPrefix(string(p), "coordinator/") || p.NeedsTier() {
 			continue
 		}
 		for _, command := range commandsAt(p) {

@@ -203,7 +203,11 @@ func (s *operatorServer) ListCheckpoints(ctx context.Context, req *api.ListCheck
 			return nil, err
 		}
 	}
+	transient := s.c.transient(ctx, req.GetCluster()) // first, so that a drain hides none
 	reply, err := s.c.archive.List(ctx, req.GetCluster())
+	if err == nil {
+		reply.Checkpoints = withTransient(reply.Checkpoints, transient)
+	}
 	if err == nil && req.GetCluster() != "" && len(reply.GetCheckpoints()) == 0 {
 		err = s.c.requireCluster(ctx, req.GetCluster())
 	}
@@ -215,7 +219,15 @@ func (s *operatorServer) GetCheckpoint(ctx context.Context, req *api.GetCheckpoi
 	if err != nil {
 		return nil, err
 	}
-	return s.c.archive.Show(ctx, cluster, epoch)
+	shown, err := s.c.archive.Show(ctx, cluster, epoch)
+	if fault.ClassOf(err) == fault.NotFound {
+		for _, transient := range s.c.transient(ctx, cluster) {
+			if transient.GetEpoch() == epoch {
+				return transient, nil
+			}
+		}
+	}
+	return shown, err
 }
 
 func (s *operatorServer) VerifyCheckpoint(req *api.VerifyCheckpointRequest, stream grpc.ServerStreamingServer[api.Event]) error {

@@ -34,6 +34,7 @@ import (
 	"fermata/nodeagent/observe"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
+	"fermata/nodeagent/tier"
 	"fermata/nodeagent/watchdog"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -59,6 +60,7 @@ type Agent struct {
 
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
+	keeps  chan []*api.TierKeep            // the coordinator's latest word on the tier, until it is carried out
 
 	observer *observe.Observer // nil without metrics and traces; immutable
 	health   health
@@ -68,6 +70,7 @@ type Agent struct {
 	// Set by assemble before anything is served, immutable afterwards.
 	host    *guest.Host
 	storage *storage.Repository
+	tier    *tier.Store
 	wire    *wire.Wire
 	lazy    *lazydisk.Disks
 	rounds  *member.Node
@@ -97,6 +100,7 @@ func New(cfg Config) (*Agent, error) {
 	return &Agent{
 		cfg: cfg, observer: observer, log: cfg.Logger, incarnation: hex.EncodeToString(id),
 		news: make(chan struct{}, 1), orders: make(chan *api.SupersededIncarnation, maxOrders),
+		keeps: make(chan []*api.TierKeep, 1),
 	}, nil
 }
 
@@ -132,10 +136,15 @@ func (a *Agent) assemble(p parts) {
 	a.limitTables(images.Tables())
 	repo := a.cfg.Repository
 	repo.Bases, repo.IndexLent = images, images.Tables().Bytes
+	repo.TierDir = a.cfg.Tier.Directory(a.cfg.StateDir)
 	a.storage = storage.New(storage.Config{Node: a.cfg.Name, Repository: repo, Key: a.cfg.RepositoryKey, Log: a.log})
 	a.lazy = lazydisk.New(lazydisk.Config{Host: a.host, Storage: a.storage, BytesPerSecond: a.cfg.LazyBytesPerSecond})
+	a.tier = tier.Open(tier.Config{
+		Settings: a.cfg.Tier, Node: a.cfg.Name, StateDir: a.cfg.StateDir, Identity: a.cfg.Identity,
+		Storage: a.storage, Pacer: background, Reading: a.reading, Log: a.log,
+	})
 	a.rounds = &member.Node{
-		Host: a.host, Wire: a.wire, Storage: a.storage, Images: images, Watchdog: p.watchdog,
+		Host: a.host, Wire: a.wire, Storage: a.storage, Tier: a.tier, Images: images, Watchdog: p.watchdog,
 		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
 		Observer: a.observer, Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
@@ -200,6 +209,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, p.watchdog.Close()) }()
 	a.assemble(p)
+	defer func() { err = errors.Join(err, a.tier.Close()) }()
 	for _, dir := range []string{a.host.GuestsDir(), a.cfg.MemoryDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("create directory: %w", err)
@@ -301,6 +311,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	defer a.health.serves.Store(false)
 	server := grpc.NewServer(opts...)
 	api.RegisterNodeServer(server, &nodeServer{agent: a})
+	a.tier.Register(server)
 
 	g, gctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
@@ -312,7 +323,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	g.Go(func() error { return a.register(gctx) })
 	for _, work := range []func(context.Context){
 		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls, a.keeper.Bases.Run,
-		a.watchJobs, a.wire.KeepGateways,
+		a.watchJobs, a.wire.KeepGateways, a.trimTier,
 	} {
 		g.Go(func() error {
 			work(gctx)

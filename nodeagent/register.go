@@ -100,6 +100,7 @@ func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl ti
 		a.log.Error("cannot apply the renewed lease; guests may be isolated", "error", err)
 	}
 	a.order(reply.GetSuperseded())
+	a.orderTrim(reply.GetTierKeeps())
 	return max(ttl, 3*registerRetry/10), nil
 }
 

@@ -56,7 +56,7 @@ func (o *OutcomeStore) Settle(ctx context.Context, reason string) (round.Outcome
 // Commit implements rounds.OutcomeStore.
 func (o *OutcomeStore) Commit(ctx context.Context, e rounds.Evidence) (round.Outcome, error) {
 	if o.manifest == nil {
-		m, err := o.compose(ctx, e)
+		m, err := Compose(o.taken, e, o.skew)
 		if err != nil {
 			return round.OutcomeNone, fmt.Errorf("compose the manifest: %w", err)
 		}
@@ -68,17 +68,16 @@ func (o *OutcomeStore) Commit(ctx context.Context, e rounds.Evidence) (round.Out
 	return outcomeOf(round.Committed, o.archive.storage(ctx).Commit(ctx, o.manifest))
 }
 
-// compose returns the commit record.
-func (o *OutcomeStore) compose(ctx context.Context, e rounds.Evidence) (*manifest.Manifest, error) {
-	t := o.taken
+// Compose returns the manifest of a round. The other arguments are those of Archive.Outcome.
+func Compose(t record.Taken, e rounds.Evidence, skew time.Duration) (*manifest.Manifest, error) {
 	t.Images, t.Resumed = e.Images, e.Resumed
 	m, err := record.Manifest(t)
 	if err != nil {
 		return nil, err
 	}
-	if skew := record.Skew(m); o.skew > 0 && skew > o.skew {
+	if apart := record.Skew(m); skew > 0 && apart > skew {
 		return nil, fault.New(fault.Deadline,
-			"the cuts of the guests are %s apart by their nodes' clocks, at most %s are allowed (skew_budget); a node was slow, or the clocks differ", skew, o.skew)
+			"the cuts of the guests are %s apart by their nodes' clocks, at most %s are allowed (skew_budget); a node was slow, or the clocks differ", apart, skew)
 	}
 	record.SetDurable(m, time.Since(t.Begun))
 	return m, nil

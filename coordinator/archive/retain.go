@@ -67,8 +67,12 @@ func spare(c store.Cluster, all []prune.Decision) {
 	keepNewest("newest before the latest start or restart", func(uint64) bool { return true })
 	keepNewest("the cluster was restarted from it", c.Continues)
 	for i, d := range all {
-		if !d.Keep && c.Inherited(d.Epoch, d.Created) {
+		switch {
+		case d.Keep:
+		case c.Inherited(d.Epoch, d.Created):
 			all[i].Keep, all[i].Why = true, "of an earlier cluster"
+		case c.Tier.Needs(d.Epoch):
+			all[i].Keep, all[i].Why = true, "transient checkpoints build on it"
 		}
 	}
 }

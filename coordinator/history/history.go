@@ -125,7 +125,7 @@ func (h *History) write() {
 			return
 		case e := <-h.queue:
 			op := e.GetOperation()
-			routine := op.GetBy() == Automatic && (op.GetKind() == Checkpoint || op.GetKind() == Retention)
+			routine := op.GetBy() == Automatic && (op.GetKind() == Checkpoint || op.GetKind() == Retention || op.GetKind() == DrainCheckpoint)
 			err := t.Surely(t.Context(), func(ctx context.Context) error { return h.cfg.Store.PutEntry(ctx, t.Fence(), e, routine) })
 			if err != nil {
 				h.cfg.Logger.Warn("an entry of the history is lost", "kind", e.GetKind(), "cluster", e.GetCluster(), "text", e.GetText(), "error", err)

@@ -1,6 +1,7 @@
 package incarnate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,8 @@ import (
 // record the hold must not keep a cluster down, so hold fails only if they are gone.
 func (r *Raise) hold(ctx context.Context, plan Plan) error {
 	if plan.From.Epoch != 0 {
-		return r.held(r.Archive.HoldFor(ctx, plan.From, manifest.Round{Cluster: r.Into, Epoch: r.Epoch()}),
+		stable := manifest.Round{Cluster: plan.From.Cluster, Epoch: cmp.Or(plan.Base, plan.From.Epoch)}
+		return r.held(r.Archive.HoldFor(ctx, stable, manifest.Round{Cluster: r.Into, Epoch: r.Epoch()}),
 			"the restart has no hold on its checkpoint; do not prune the repository while it runs")
 	}
 	for name, img := range plan.Images {

@@ -70,6 +70,7 @@ type Plan struct {
 	assign.Layout
 	Spec   []byte         // canonical specification of the guests
 	From   manifest.Round // the checkpoint; zero: the guests boot afresh
+	Base   uint64         // if From is transient, the epoch of the stable checkpoint on which it builds
 	Oldest uint64         // epoch of the oldest checkpoint that a successor may use instead
 
 	// Images are the base images of guests that boot afresh, by name.

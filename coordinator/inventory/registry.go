@@ -148,6 +148,7 @@ func (r *Registry) Register(ctx context.Context, req *api.RegisterRequest) (*api
 	if err := r.addSuperseded(ctx, info, reply); err != nil {
 		return nil, fmt.Errorf("register node %s: %w", info.GetName(), err)
 	}
+	r.addTierKeeps(ctx, info, reply)
 	return reply, nil
 }
 

@@ -105,7 +105,8 @@ func (g Guard) admit(ctx context.Context, req any) (context.Context, error) {
 		cluster = r.GetTarget().GetCluster()
 	case *api.GetCheckpointRequest:
 		cluster, _, _ = record.ParseID(r.GetId()) // no cluster has the empty name
-	case *api.CheckpointRequest, *api.CancelCheckpointRequest, *api.ListCheckpointsRequest, *api.RestartRequest,
+	case *api.DrainCheckpointRequest,
+		*api.CheckpointRequest, *api.CancelCheckpointRequest, *api.ListCheckpointsRequest, *api.RestartRequest,
 		*api.SetScheduleRequest, *api.ConsoleRequest, *api.TraceRequest, *api.ReadHistoryRequest,
 		*api.ScreenshotRequest:
 		cluster = r.(interface{ GetCluster() string }).GetCluster()

@@ -187,13 +187,37 @@ func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 	if unreadable != nil {
 		return fault.Wrap(fault.Corrupt, unreadable, "the checkpoints are kept")
 	}
+	if err := j.awaitRest(ctx, c); err != nil {
+		return err
+	}
+	j.leaveTiers(ctx, c)
+	return nil
+}
+
+// awaitRest waits until the guests of the attempt in c have been stopped.
+func (j *Jobs) awaitRest(ctx context.Context, c store.Cluster) error {
 	return wait.Until(ctx, inventory.Pause, func() (bool, error) {
 		now, err := j.Store.Outline(ctx, c.Name)
 		if errors.Is(err, store.ErrNotFound) {
 			return true, nil
 		}
-		return atRest(now) || !now.Job.Is(caller), err
+		return atRest(now) || !now.Job.Is(c.Job.API()), err
 	})
+}
+
+// tierPatience is how long the end of a job waits for its last drain. The keeper then goes on with it.
+const tierPatience = 20 * time.Second
+
+// leaveTiers drains the cluster of an attempt that has ended, so that the next job finds the memory of the nodes free.
+func (j *Jobs) leaveTiers(ctx context.Context, c store.Cluster) {
+	if len(c.Tier.Partners) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, tierPatience)
+	defer cancel()
+	if j.awaitRest(ctx, c) == nil {
+		_ = inTurn(ctx, func() error { return j.Operations.Tiers.Empty(ctx, c.Name) }) // the history has the error
+	}
 }
 
 // EndJob ends the attempts of a job that began no later than that of req, and returns the name of its cluster.
@@ -207,7 +231,9 @@ func (j *Jobs) EndJob(ctx context.Context, req *api.EndJobRequest) (cluster stri
 	case c.Name == "":
 		err = fault.New(fault.NotFound, "%s has no cluster", job.Text())
 	case !req.GetDryRun():
-		err = j.release(ctx, c, false)
+		if err = j.release(ctx, c, false); err == nil {
+			j.leaveTiers(ctx, c)
+		}
 	}
 	return c.Name, err
 }

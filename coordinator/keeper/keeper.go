@@ -45,6 +45,8 @@ type Config struct {
 	Store      store.Store
 	Operations Operations
 	Jobs       Jobs
+	Transients Transients
+	Drains     Drains
 	Nodes      *inventory.Registry
 	History    *history.History
 	Clock      clockwork.Clock
@@ -86,10 +88,13 @@ type duty struct {
 	begin func(k *Keeper, cluster string) func(context.Context) (next time.Time, err error)
 }
 
-const recoveryDuty = "recovery"
+const (
+	checkpointDuty = "checkpoints"
+	recoveryDuty   = "recovery"
+)
 
 var duties = []duty{
-	{"checkpoints", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	{checkpointDuty, turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&watch{Keeper: k, cluster: cluster}).look
 	}},
 	{recoveryDuty, time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
@@ -158,16 +163,35 @@ func (k *Keeper) Look(cluster string) {
 		all = append(slices.Clone(duties), jobDuty)
 	}
 	for _, d := range all {
-		at := post{cluster, d.name}
-		if waker, known := k.wakers[at]; known {
-			wake(waker)
-			continue
-		}
-		waker := make(chan struct{}, 1)
-		if k.spawn(func() { k.serve(d, at, waker) }) { // otherwise the next leader looks after the cluster
-			k.wakers[at] = waker
-		}
+		k.begin(cluster, d, true)
 	}
+	if waker, known := k.wakers[post{cluster, transientDuty.name}]; known {
+		wake(waker)
+	}
+}
+
+// begin begins a duty for a cluster. If that has begun already, it may wake it.
+//
+// Preconditions: mu is held.
+func (k *Keeper) begin(cluster string, d duty, wakes bool) {
+	at := post{cluster, d.name}
+	if waker, known := k.wakers[at]; known {
+		if wakes {
+			wake(waker)
+		}
+		return
+	}
+	waker := make(chan struct{}, 1)
+	if k.spawn(func() { k.serve(d, at, waker) }) { // otherwise the next leader looks after the cluster
+		k.wakers[at] = waker
+	}
+}
+
+// wakeUp wakes the goroutine at a post, if there is one.
+func (k *Keeper) wakeUp(at post) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	wake(k.wakers[at])
 }
 
 func wake(waker chan<- struct{}) {

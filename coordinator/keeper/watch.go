@@ -10,6 +10,7 @@ import (
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -62,6 +63,9 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 			return next, err
 		}
 	}
+	if next, err := w.tendTiers(ctx, c, plan, now); !next.IsZero() {
+		return next, err
+	}
 	every := schedule.IntervalOf(plan, c, now)
 	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
 		if w.since = (time.Time{}); w.old {
@@ -73,9 +77,14 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		w.since, w.incarnation = now, c.Since
 	}
 	holder := w.Term.Claimed(w.cluster)
+	if holder == tiers.Round { // it is over in a moment
+		holder = ""
+	}
 	state := schedule.State{Every: every, Phase: schedule.Phase(w.cluster), Since: w.since, Done: c.Checkpoints, Busy: holder != ""}
 	do, next := schedule.Decide(state, now)
 	switch {
+	case do == schedule.Begin && len(c.Tier.Kept) > 0:
+		return now, w.drain(ctx)
 	case do == schedule.Begin:
 		return now, w.take(ctx, state)
 	case do == schedule.Miss:

@@ -61,6 +61,15 @@ func (p *Pool) Trace() { p.traced = true }
 // moved to another address gets a new connection. The outcome of calls in flight on the old
 // one is then unknown.
 func (p *Pool) Client(name, at string) (api.NodeClient, error) {
+	conn, err := p.Conn(name, at)
+	if err != nil {
+		return nil, err
+	}
+	return api.NewNodeClient(conn), nil
+}
+
+// Conn is like Client, for the other services of an agent.
+func (p *Pool) Conn(name, at string) (grpc.ClientConnInterface, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -68,7 +77,7 @@ func (p *Pool) Client(name, at string) (api.NodeClient, error) {
 	}
 	old := p.conns[name]
 	if old != nil && old.address == at {
-		return api.NewNodeClient(old.conn), nil
+		return old.conn, nil
 	}
 	conn, err := p.dial(name, at)
 	if err != nil {
@@ -79,7 +88,7 @@ func (p *Pool) Client(name, at string) (api.NodeClient, error) {
 		_ = old.conn.Close()
 	}
 	p.conns[name] = &nodeConn{address: at, conn: conn}
-	return api.NewNodeClient(conn), nil
+	return conn, nil
 }
 
 func (p *Pool) dial(name, at string) (*grpc.ClientConn, error) {

@@ -38,12 +38,15 @@ type checkpoint struct {
 	cluster  store.Cluster
 	spec     *spec.Spec
 	options  round.Options
+	infos    []*api.NodeInfo // of the nodes with guests
 	members  []deploy.Node
 	carried  record.Carried
 	memory   uint64 // see rounds.Job
 	off      int    // guests that are known to have powered off
 	full     bool   // it reads everything, as far as the coordinator knows
 	estimate store.Estimate
+
+	routine bool // it is a transient one that no operator has asked for
 
 	spared atomic.Bool // a node has read only what a guest has written since its restore
 	lost   lostWork
@@ -115,8 +118,10 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	default:
 		return fault.New(fault.Invalid, "cluster %s is %s; only running clusters can be checkpointed", c.cluster.Name, status.Word(state))
 	}
-	if err := c.Status.RefuseEnded(ctx, c.cluster); err != nil {
-		return err
+	if !c.routine { // the nodes refuse the round, too, but explain less
+		if err := c.Status.RefuseEnded(ctx, c.cluster); err != nil {
+			return err
+		}
 	}
 	if c.spec, err = spec.Stored(c.cluster.Name, c.cluster.Spec); err != nil {
 		return err
@@ -131,6 +136,7 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if err := c.chooseMembers(ctx, infos); err != nil {
 		return err
 	}
+	c.infos = infos
 	c.off, c.memory = status.KnownOff(c.cluster, infos), mostMemory(c.cluster.Name, infos)
 	c.full = schedule.ReadsAll(c.cluster) || c.options.Full || c.options.Audit || c.options.Mode == round.ModeStop
 	c.estimate = schedule.Cost(c.cluster, c.spec, c.full)
@@ -169,6 +175,9 @@ func (c *checkpoint) earlier(ctx context.Context) (*api.Checkpoint, error) {
 	if c.req.GetRequestId() == "" {
 		return nil, nil
 	}
+	if c.req.GetTransient() {
+		return c.earlierTransient(ctx)
+	}
 	if err := c.records.SettleBefore(ctx, c.req.GetCluster()); err != nil {
 		return nil, err
 	}
@@ -194,6 +203,9 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	if c.first != nil {
 		c.Logger.Info("a repeated request is answered with its checkpoint", "checkpoint", c.first.GetId(), "request", c.req.GetRequestId())
 		return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: c.first}}, nil
+	}
+	if c.req.GetTransient() {
+		return c.takeBestLevel(ctx)
 	}
 	for {
 		result, err := c.take(ctx)
@@ -240,26 +252,10 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := round.ID{Cluster: name, Epoch: round.Epoch(epoch)}
-	skew := c.options.SkewBudget
-	if c.options.Cut != round.CutColoured {
-		skew = 0 // at a barrier all guests stand still at the same time, so clock differences do not matter
-	}
-	outcome := c.Archive.Outcome(id, record.Taken{
-		Cluster: name, Epoch: epoch, Label: c.req.GetLabel(), Request: c.req.GetRequestId(), Spec: c.cluster.Spec, Fence: c.Term.Fence().API(),
-		ChannelsRecorded: !c.req.GetDiscardChannels(), Cut: c.options.Cut,
-		Networks: c.spec.OnFabric(), Unrecorded: c.spec.Unrecorded(), OffFabric: c.spec.OffFabric(), Begun: c.begun, Estimate: c.estimate.Mean,
-		GuestTimeout: c.spec.Policies.GuestTimeout, Carried: c.carried, Adopted: adoptedGuests(c.spec),
-	}, skew)
-	err = c.Rounds.Run(c.Term.Context(), ctx, rounds.Job{
-		Round: id, Fence: c.Term.Fence().API(), Members: c.members, MemoryBytes: c.memory,
-		Options:    c.options,
-		Lost:       c.Nodes.Lost,
-		CheckImage: c.checkImage,
-		Store:      c.records.Of(op, c.taken),
-		Outcome:    outcome,
-		Progress:   c.progress,
-	})
+	job := c.job(epoch)
+	outcome := c.Archive.Outcome(job.Round, c.about(epoch), c.skew())
+	job.Store, job.Outcome = c.records.Of(op, c.taken), outcome
+	err = c.Rounds.Run(c.Term.Context(), ctx, job)
 	if err != nil {
 		return nil, err
 	}
@@ -273,6 +269,32 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	c.Logger.Info("checkpoint taken", "cluster", name, "epoch", epoch, "resumed", time.Duration(done.ResumedUs)*time.Microsecond,
 		"stored-bytes", done.StoredBytes, "elapsed", time.Since(c.begun))
 	return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: done}}, nil
+}
+
+// job describes the round of an epoch, but not where it is decided.
+func (c *checkpoint) job(epoch uint64) rounds.Job {
+	return rounds.Job{
+		Round: round.ID{Cluster: c.cluster.Name, Epoch: round.Epoch(epoch)}, Fence: c.Term.Fence().API(),
+		Members: c.members, MemoryBytes: c.memory, Options: c.options,
+		Lost: c.Nodes.Lost, CheckImage: c.checkImage, Progress: c.progress,
+	}
+}
+
+// about returns what is known about the checkpoint of an epoch before its round.
+func (c *checkpoint) about(epoch uint64) record.Taken {
+	t := record.TakenOf(c.spec, c.cluster.Spec)
+	t.Cluster, t.Epoch, t.Fence, t.Carried = c.cluster.Name, epoch, c.Term.Fence().API(), c.carried
+	t.Label, t.Request, t.Begun, t.Estimate = c.req.GetLabel(), c.req.GetRequestId(), c.begun, c.estimate.Mean
+	t.ChannelsRecorded, t.Cut = !c.req.GetDiscardChannels(), c.options.Cut
+	return t
+}
+
+// skew returns how far apart the cuts of the guests may be by the clocks of their nodes; 0: that does not matter.
+func (c *checkpoint) skew() time.Duration {
+	if c.options.Cut != round.CutColoured {
+		return 0 // at a barrier all guests stand still at the same time
+	}
+	return c.options.SkewBudget
 }
 
 // recover decides a round that was left in flight. The round is aborted unless the

@@ -52,7 +52,10 @@ func (r *Runner) DeleteCheckpoint(ctx context.Context, cluster string, epoch uin
 	defer end()
 	reply, id := &api.DeleteCheckpointReply{}, record.ID(cluster, epoch)
 	err = r.History.Run(ctx, &api.Operation{Kind: history.DeleteCheckpoint, Cluster: cluster}, func(ctx context.Context) (_ history.Result, err error) {
-		reply.FreedBytes, err = r.Archive.DeleteBeside(ctx, cluster, epoch, r.Term.Rounds, r.Store.Operations, r.leader.Holds().Needed)
+		if err := r.releaseStable(ctx, cluster, epoch); err != nil {
+			return history.Result{}, err
+		}
+		reply.FreedBytes, err = r.Archive.DeleteBeside(ctx, cluster, epoch, r.Term.Rounds, r.Store.Operations, r.stillNeeded)
 		return history.Result{Text: "deleted " + id, Checkpoint: id}, asked(ctx, err)
 	})
 	return reply, err

@@ -9,7 +9,6 @@ import (
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/record"
-	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/imageio/manifest"
@@ -113,16 +112,6 @@ func (c *checkpoint) leaveOut(n lostNode) error {
 		}
 	}
 	return nil
-}
-
-// adoptedGuests returns the names of the guests whose QEMU somebody else starts.
-func adoptedGuests(s *spec.Spec) (names []string) {
-	for _, g := range s.Guests {
-		if g.Adopt != "" {
-			names = append(names, g.Name)
-		}
-	}
-	return names
 }
 
 // mostMemory returns the largest amount of memory that the guests of a cluster have on one node. Only the nodes know

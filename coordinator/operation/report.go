@@ -10,10 +10,15 @@ import (
 
 // report describes a plan to the operator.
 func (r *restart) report(src *source) *api.RestartReport {
-	return &api.RestartReport{
+	report := &api.RestartReport{
 		CheckpointId: src.From.String(), DryRun: r.req.GetDryRun(),
 		Skipped: r.search.skipped, Plan: assignments(src), NotEnded: r.up.NotEnded, Warnings: src.Notes,
+		LostWorkMs: uint64(r.search.lostWork(src.taken, r.begun).Milliseconds()),
 	}
+	if src.Base != 0 {
+		report.Level = api.LevelTransient
+	}
+	return report
 }
 
 // maxLacking bounds, in bytes, the part of a node's text about one guest that a report

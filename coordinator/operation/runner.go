@@ -27,6 +27,7 @@ import (
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -56,6 +57,9 @@ type Config struct {
 	LeaseTTL     time.Duration   // how long a node counts as alive after it last registered
 	Clock        clockwork.Clock // dates checkpoints for the schedule
 	Logger       hclog.Logger
+
+	// Tiers serves transient checkpoints. Without it, no cluster may have any.
+	Tiers *tiers.Tiers
 
 	// Admit may refuse the next checkpoint of a job's cluster. It is optional.
 	Admit func(ctx context.Context, cluster string) error

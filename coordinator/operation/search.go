@@ -2,6 +2,7 @@ package operation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,10 +10,12 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/recovery"
+	"fermata/coordinator/store"
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/tier"
 )
 
 // search finds the checkpoint for a restart: the one that the operator has named, or the newest intact one.
@@ -23,6 +26,10 @@ type search struct {
 	newest    uint64 // newest epoch to consider if named is 0; 0: no limit
 	oldest    uint64 // likewise
 	ofThisRun bool   // as in an automatic recovery, only checkpoints that the cluster continues are considered
+	doomed    uint64 // this checkpoint and later ones are used only if there is no other; 0: none
+
+	record    store.Cluster              // as list has found it; zero for a branch
+	transient map[uint64]tier.Checkpoint // the candidates that are not in the repository
 
 	left     []uint64         // epochs still to try, in order
 	suspects []manifest.Round // all that were found damaged
@@ -31,14 +38,22 @@ type search struct {
 }
 
 // list finds the candidates.
-func (s *search) list(ctx context.Context) error {
+func (s *search) list(ctx context.Context) (err error) {
+	if s.cluster == s.up.Into {
+		if s.record, err = s.up.Store.Outline(ctx, s.cluster); err != nil && !errors.Is(err, store.ErrNotFound) {
+			return err
+		}
+	}
+	var all []uint64
+	if _, transient := s.record.Tier.Find(s.named); transient || s.named == 0 {
+		if all, err = s.up.Archive.Epochs(ctx, s.cluster); err != nil {
+			return err
+		}
+		all = s.addTransient(s.record, all)
+	}
 	if s.named != 0 {
 		s.left = []uint64{s.named}
 		return nil
-	}
-	all, err := s.up.Archive.Epochs(ctx, s.cluster)
-	if err != nil {
-		return err
 	}
 	s.left = slices.DeleteFunc(all, func(e uint64) bool { return s.newest != 0 && e > s.newest || e < s.oldest })
 	if len(s.left) == 0 {
@@ -54,6 +69,7 @@ func (s *search) list(ctx context.Context) error {
 	if s.left = slices.DeleteFunc(s.left, func(epoch uint64) bool { return !c.Continues(epoch) }); len(s.left) == 0 {
 		return fault.New(fault.NotFound, "cluster %s has %w of its present run", s.cluster, recovery.ErrNoCheckpoint)
 	}
+	s.passOver()
 	return nil
 }
 
@@ -80,7 +96,9 @@ func (s *search) skip(ctx context.Context, c manifest.Round, err error) bool {
 		return false
 	}
 	finding := fmt.Sprintf("%s: %s", c, text.OneLine(err))
-	s.suspects = append(s.suspects, c)
+	if _, transient := s.transient[c.Epoch]; !transient {
+		s.suspects = append(s.suspects, c)
+	}
 	s.up.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: c.Cluster, Text: finding})
 	if s.named != 0 || ctx.Err() != nil {
 		return false

@@ -27,17 +27,29 @@ type source struct {
 	taken time.Time
 }
 
-// inspect reads the metadata of a checkpoint and plans the restart. It changes nothing.
+// inspect reads the metadata of a checkpoint and plans the restart. It changes neither guests nor records.
 func (r *restart) inspect(ctx context.Context, from manifest.Round) (*source, error) {
+	if k, transient := r.search.transient[from.Epoch]; transient {
+		return r.inspectTransient(ctx, from, k)
+	}
+	m, err := r.readManifest(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	return r.planFor(ctx, from, m)
+}
+
+// readManifest returns the manifest of a stable checkpoint that looks intact.
+func (r *restart) readManifest(ctx context.Context, from manifest.Round) (*manifest.Manifest, error) {
 	read := r.Archive.Intact
 	eager := func(v *inventory.Node) bool { return !v.Place().LoadsLazily }
 	if r.up.MayBeLazy() && !r.up.ReadData && !slices.ContainsFunc(r.up.Seen.Usable(), eager) {
 		read = r.Archive.Unsuspected // the nodes open the packs that they need
 	}
-	m, err := read(ctx, from.Cluster, from.Epoch)
-	if err != nil {
-		return nil, err
-	}
+	return read(ctx, from.Cluster, from.Epoch)
+}
+
+func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.Manifest) (*source, error) {
 	s, err := spec.Decode("specification of "+from.String(), m.Spec)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")

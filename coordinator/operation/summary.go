@@ -24,6 +24,9 @@ func summary(result *api.Event) history.Result {
 		return history.Result{}
 	}
 	texts := []string{"restarted from " + report.GetCheckpointId()}
+	if report.GetLevel() == api.LevelTransient {
+		texts[0] += " (transient)"
+	}
 	if lost := time.Duration(report.GetLostWorkMs()) * time.Millisecond; lost > 0 {
 		texts = append(texts, fmt.Sprintf("up to %s of work are lost", lost.Round(100*time.Millisecond)))
 	}

@@ -62,6 +62,9 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
 		GuestTimeoutMs: uint64(req.Options.GuestTimeout.Milliseconds()),
 	}
+	if r.job.Transient != nil {
+		msg.Transient = r.job.Transient(node.Name)
+	}
 	if msg.LeavesOut = req.Options.LeavesOut; node.TakesDigest && !msg.LeavesOut { // a digest stands for all peers
 		r.digested.Do(func() { r.digest = api.MembersDigest(req.Members) })
 		msg.MembersSha256 = r.digest
@@ -88,11 +91,13 @@ func (r *run) cut(ctx context.Context, client api.NodeClient) error {
 func (r *run) persist(ctx context.Context, client api.NodeClient, req round.Request, post func(func())) (*api.NodeImage, error) {
 	begun := time.Now()
 	post(func() { r.waiting[req.To] = true })
-	end, err := r.d.takeTurn(ctx, func(ctx context.Context) error { return r.keepAlive(ctx, client) })
-	if err != nil {
-		return nil, err
+	if r.job.Transient == nil {
+		end, err := r.d.takeTurn(ctx, func(ctx context.Context) error { return r.keepAlive(ctx, client) })
+		if err != nil {
+			return nil, err
+		}
+		defer end()
 	}
-	defer end()
 	waited := time.Since(begun)
 	post(func() {
 		delete(r.waiting, req.To)

@@ -147,6 +147,11 @@ func (d *Driver) takeTurn(ctx context.Context, alive func(context.Context) error
 	}
 }
 
+// Turn waits until a node may write to the repository outside a round, and returns a function that ends its turn.
+func (d *Driver) Turn(ctx context.Context) (end func(), err error) {
+	return d.takeTurn(ctx, func(context.Context) error { return nil })
+}
+
 // Wait waits for all calls to the repository to return.
 //
 // Preconditions: no round is being driven, and none will be.
@@ -161,6 +166,9 @@ type Job struct {
 
 	// MemoryBytes is the most memory that the guests have on one node. Optional.
 	MemoryBytes uint64
+
+	// Transient returns the options of a member if the round writes to the tiers. Optional.
+	Transient func(node string) *api.TransientRound
 
 	// Lost returns the reason why a node is believed dead, or nil. Optional.
 	Lost func(node string) error

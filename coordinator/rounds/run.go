@@ -159,13 +159,21 @@ func (r *run) perform(ctx context.Context, post func(func())) {
 		}
 		if ready.Done != nil {
 			r.result = *ready.Done
-			r.log.Info("round decided", "outcome", ready.Done.Outcome, "reason", ready.Done.Reason,
+			r.log.Log(r.usual(), "round decided", "outcome", ready.Done.Outcome, "reason", ready.Done.Reason,
 				"elapsed", time.Since(r.begun))
 		}
 		if failed != nil {
 			r.giveUp(failed)
 		}
 	}
+}
+
+// usual returns the level at which the steps are logged. There may be ten transient rounds a second.
+func (r *run) usual() hclog.Level {
+	if r.job.Transient != nil {
+		return hclog.Debug
+	}
+	return hclog.Info
 }
 
 // reached returns the failpoint of a round that is about to store rec.
@@ -367,9 +375,9 @@ func (r *run) report(e round.Event) {
 		r.stepped = time.Now()
 	case e.Ended && e.Node != "":
 		p.Text = "done"
-		r.log.Info("step done", "step", e.Step, "node", e.Node, "elapsed", time.Since(r.stepped))
+		r.log.Log(r.usual(), "step done", "step", e.Step, "node", e.Node, "elapsed", time.Since(r.stepped))
 	case e.Ended:
-		r.log.Info("step done everywhere", "step", e.Step, "elapsed", time.Since(r.stepped))
+		r.log.Log(r.usual(), "step done everywhere", "step", e.Step, "elapsed", time.Since(r.stepped))
 		return
 	}
 	r.job.Progress(p)

@@ -76,7 +76,8 @@ func (s *roundStore) EndRound(ctx context.Context, r round.Record) error {
 	s.ending(r.Round.Cluster)
 	if r.Outcome == round.Committed {
 		return s.store.EndOperation(ctx, s.fence, r.Round.Cluster, s.id, func(c *store.Cluster) error {
-			c.Checkpoints = s.taken(c.Checkpoints)
+			c.Checkpoints, c.Tier.Ledger = s.taken(c.Checkpoints), c.Tier.Direct(uint64(r.Round.Epoch))
+			c.Tier.Urgent, c.Tier.DrainProblem = false, ""
 			return nil
 		})
 	}

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"time"
 
 	"fermata/coordinator/spec"
@@ -20,8 +21,10 @@ func ReadsAll(c store.Cluster) bool {
 // Cost is the cost model. It estimates how long the next checkpoint of a cluster takes until it is durable,
 // from earlier ones of the same kind. full says whether it reads everything.
 func Cost(c store.Cluster, s *spec.Spec, full bool) store.Estimate {
+	hasDisks := slices.ContainsFunc(s.Guests, func(g spec.Guest) bool { return len(g.Disks) > 0 })
+	full = full || hasDisks && Undrained(c) > 0 // it reads them in full
 	if e := c.Checkpoints.Incremental; !full && e.Mean > 0 {
-		return e
+		return withUndrained(e, c)
 	}
 	if e := c.Checkpoints.Full; e.Mean > 0 {
 		return e

@@ -56,8 +56,8 @@ func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 // A mean time between failures that is learnt begins as spec.DefaultMTBF, as if the cluster had once failed
 // after that time.
 func IntervalOf(s spec.Schedule, c store.Cluster, now time.Time) time.Duration {
-	if s.MTBF == spec.LearnMTBF {
-		s.MTBF = (spec.DefaultMTBF + c.Uptime(now)) / time.Duration(1+c.Reliability.Failures)
+	if s.MTBF = mtbfOf(s, c, now); s.Transient != spec.Never && c.Tier.Unprotected == "" {
+		s.MTBF *= severeShare
 	}
 	k := c.Checkpoints
 	if k.Lost <= 0 {

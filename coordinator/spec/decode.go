@@ -116,6 +116,9 @@ func decodeSpec(root place) *Spec {
 	for _, why := range s.gatewayProblems() {
 		f["networks"].problem("%s", why)
 	}
+	if s.Has(outside.Hold) && s.Has(outside.HoldReplicated) {
+		f["networks"].problem("a cluster cannot have both %s and %s", outside.Hold, outside.HoldReplicated)
+	}
 	if why := s.unrecoverable(); why != "" {
 		f["policies"].problem("%s", why)
 	}

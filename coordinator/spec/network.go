@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"fermata/protocol/api"
+	"fermata/protocol/outside"
 )
 
 // OnFabric returns the names of the cluster's networks on the fabric.
@@ -35,4 +36,9 @@ func (s *Spec) OffFabric() (names []string) {
 		}
 	}
 	return names
+}
+
+// Has reports whether a network has this policy for frames to the outside.
+func (s *Spec) Has(p outside.Policy) bool {
+	return slices.ContainsFunc(s.Networks, func(n Network) bool { return n.Outside == p })
 }

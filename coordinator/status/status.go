@@ -111,6 +111,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 			out.State, out.Reason = condition(out.Guests, live)
 		}
 		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
+		out.Tier = Tier(rec, s.Policies.Checkpoint, infos, r.cfg.Clock.Now())
 		out.Schedule.BoundMs = uint64(schedule.Cost(rec, s, schedule.ReadsAll(rec)).Bound().Milliseconds())
 		out.Recovery = recoveryStatus(rec, s.Policies, r.cfg.Clock.Now())
 		out.Leftovers = inventory.Leftovers(rec, infos, live)

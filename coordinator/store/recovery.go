@@ -146,6 +146,7 @@ func (c *Cluster) Replace(next Successor, now time.Time) {
 func (c *Cluster) Raised(automatic bool, now time.Time) {
 	c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, now
 	c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
+	c.Tier.Ledger, c.Tier.Unprotected = c.Tier.Restarted(c.Since, c.Lineage.Origin), ""
 	if !automatic {
 		c.Recovery = Recovery{}
 	}

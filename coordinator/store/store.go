@@ -69,6 +69,7 @@ type Cluster struct {
 	Lineage  Lineage
 
 	Checkpoints Checkpoints
+	Tier        Tier
 	Recovery    Recovery
 	Reliability Reliability
 	Job         Job

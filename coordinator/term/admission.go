@@ -17,6 +17,8 @@ type Work struct {
 	Cluster string
 	// Round says that the work of UsePacks is a round, which may rely on any pack; see Rounds.
 	Round bool
+	// Quiet says that the end of the work is no reason to look at its cluster again; see OnRelease.
+	Quiet bool
 	// GiveWay ends automatic work, with the reason, because an operator's work needs its place.
 	// It is nil for the work of an operator, which never gives way.
 	GiveWay context.CancelCauseFunc
@@ -93,7 +95,9 @@ func (a *admission) Claim(ctx context.Context, cluster string, w Work) (end func
 		released := a.released
 		a.mu.Unlock()
 		close(mine.ended)
-		released(cluster)
+		if !w.Quiet {
+			released(cluster)
+		}
 	}), nil
 }
 

@@ -25,7 +25,7 @@ func phases() []phase {
 	all := []phase{{name: "idle"}}
 	for _, p := range failpoint.Points() {
 		name, ofAgent := strings.CutPrefix(string(p), "nodeagent/")
-		if !ofAgent || p.NeedsDisks() { // the guests have none
+		if !ofAgent || p.NeedsDisks() || p.NeedsTier() { // the lab has neither
 			continue
 		}
 		command := commandCheckpoint

@@ -100,7 +100,7 @@ func TestLive_FaultAtEveryStep(t *testing.T) {
 		case failpoint.AgentAfterCreate, failpoint.AgentBeforeRelease:
 			continue // these belong to a restart
 		}
-		if !ofAgent || point.NeedsDisks() { // see TestDiskFaults and TestLazyDisks
+		if !ofAgent || point.NeedsDisks() || point.NeedsTier() { // see TestDiskFaults, TestLazyDisks and TestTier
 			continue
 		}
 		t.Run("agent dies "+name, func(t *testing.T) {

@@ -45,6 +45,7 @@ type Settings struct {
 	Repository     string `json:"repository"`       // its directory; empty: the agent cannot open it yet
 	Key            string `json:"key"`              // text of its key, which is never stored; empty: none
 	BytesPerSecond int64  `json:"bytes_per_second"` // limit for the background; 0: none
+	Tier           string `json:"tier,omitempty"`   // see repository.Config.TierDir
 	Pace           Pace   `json:"pace"`
 }
 

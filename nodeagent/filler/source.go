@@ -197,6 +197,7 @@ func (l *library) reader(ctx context.Context, packs []string) (*repository.Reade
 		return nil, errors.New("the agent has not opened the repository yet")
 	}
 	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1, Workers: runtime.NumCPU()} // package lazyfile repeats what has failed
+	cfg.TierDir = s.Tier
 	if s.Key != "" {
 		key, err := seal.ParseKey([]byte(s.Key))
 		if err != nil {

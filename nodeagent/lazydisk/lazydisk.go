@@ -142,7 +142,7 @@ func (d *Disks) settings(ctx context.Context) filler.Settings {
 	s := filler.Settings{BytesPerSecond: d.cfg.BytesPerSecond}
 	if repo, err := d.cfg.Storage.Within(ctx); err == nil {
 		cfg := repo.Config()
-		if s.Repository = cfg.Dir; cfg.Key != nil {
+		if s.Repository, s.Tier = cfg.Dir, cfg.TierDir; cfg.Key != nil {
 			s.Key = cfg.Key.Text()
 		}
 	}

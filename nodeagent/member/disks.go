@@ -88,6 +88,8 @@ func (s *session) whyWhole(g *guestCut, v *volume, disk stored) string {
 		return "--audit was given"
 	case v.base.failed:
 		return "the previous checkpoint could not be stored"
+	case v.base.inTier:
+		return "its changes since the last stable checkpoint were only in the tier"
 	case v.base.incomplete:
 		return "data of the previous checkpoint was damaged, deleted or compacted"
 	case len(v.base.images) == 0:

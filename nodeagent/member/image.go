@@ -28,7 +28,7 @@ type storedBase struct {
 // content of its seed disk.
 func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *api.GuestImage, meter *storage.Meter) error {
 	if g.Boot.Seed != "" && !image.PoweredOff {
-		seed, err := s.putFile(ctx, storage.KindBootFile, storage.BootSeed, g.Boot.Seed)
+		seed, err := s.putBootFile(ctx, g, storage.BootSeed, g.Boot.Seed)
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 			return err
 		}
 		image.Objects = append(image.Objects, storage.ObjectOf(storage.KindDiskBase, d.Name, ref))
-		if s.storedBases[ref].epoch == s.epoch {
+		if s.storedBases[ref].epoch == s.epoch || s.options.IsTransient() { // then its stable checkpoint has the packs
 			continue
 		}
 		where, err := s.writer.Include(ctx, ref, s.storedBases[ref].where, s.noteBase(ref))

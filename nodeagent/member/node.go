@@ -13,13 +13,14 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/lazydisk"
+	"fermata/nodeagent/observe"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
+	"fermata/nodeagent/tier"
 	"fermata/nodeagent/watchdog"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
-	"fermata/nodeagent/observe"
 )
 
 // Node holds what the rounds of all clusters on this node share. Its fields are immutable.
@@ -27,6 +28,7 @@ type Node struct {
 	Host     *guest.Host
 	Wire     *wire.Wire
 	Storage  *storage.Repository
+	Tier     *tier.Store
 	Images   *hostfile.Images
 	Lazy     *lazydisk.Disks
 	Watchdog *watchdog.Watchdog

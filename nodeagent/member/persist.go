@@ -4,13 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
-	"fermata/imageio/extent"
-	"fermata/imageio/repository"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
@@ -146,7 +143,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 		if f.path == "" {
 			continue
 		}
-		obj, err := s.putFile(ctx, storage.KindBootFile, f.name, f.path)
+		obj, err := s.putBootFile(ctx, g, f.name, f.path)
 		if err != nil {
 			return nil, err
 		}
@@ -161,25 +158,6 @@ func (s resumedSession) putBytes(ctx context.Context, kind, name string, b []byt
 		return nil, fmt.Errorf("store %s %s: %w", kind, name, err)
 	}
 	return storage.ObjectOf(kind, name, ref), nil
-}
-
-// putFile stores a boot file, so that a restart does not need the original.
-func (s resumedSession) putFile(ctx context.Context, kind, name, path string) (*api.ImageObject, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", name, err)
-	}
-	defer f.Close()
-	fi, err := f.Stat()
-	if err != nil {
-		return nil, fmt.Errorf("size of %s: %w", name, err)
-	}
-	all := extent.Extent{Len: fi.Size()}
-	img, err := s.writer.PutImage(ctx, repository.SectionOf(f, 0, all.Len, extent.Of(all)), repository.PutOptions{Background: s.paced})
-	if err != nil {
-		return nil, fmt.Errorf("store %s %s: %w", kind, name, err)
-	}
-	return storage.ObjectOf(kind, name, img.Ref), nil
 }
 
 // urgent reports whether a write of any guest is waiting until memory is stored.

@@ -9,6 +9,7 @@ import (
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/tier"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -22,12 +23,12 @@ func (brokenPlane) SendMarkers(context.Context, string, uint64) error { return f
 // preparedWorker returns a worker that has prepared round 2 of a cluster without guests.
 func preparedWorker() *worker {
 	r := &Rounds{
-		node:    &Node{Host: guest.NewHost(guest.Config{Log: hclog.NewNullLogger()}), Wire: &wire.Wire{Plane: brokenPlane{}}},
+		node:    &Node{Host: guest.NewHost(guest.Config{Log: hclog.NewNullLogger()}), Wire: &wire.Wire{Plane: brokenPlane{}}, Tier: &tier.Store{}},
 		cluster: &guest.Cluster{Name: "c"}, stopped: make(chan struct{}),
 	}
 	close(r.stopped) // no state machine takes the events
 	w := newWorker(r)
-	w.session = &session{node: r.node, cluster: r.cluster, epoch: 2, endCut: func() {}}
+	w.session = &session{node: r.node, cluster: r.cluster, epoch: 2, endCut: func() {}, endTier: func() {}}
 	w.phase = preparedSession{w.session}
 	return w
 }

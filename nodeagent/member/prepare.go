@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/sentry"
@@ -42,27 +41,27 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	for _, g := range r.cluster.Leftovers() {
 		return next, fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
 	}
-	if err := w.buildOnOrigins(ctx); err != nil {
+	w.begun = a
+	endTier := func() {}
+	if a.Options.IsTransient() {
+		repo, endTier, err = w.aimAtTier(repo, a.Options.Transient)
+	} else {
+		err = w.aimAtRepository(ctx, repo, a.Round)
+	}
+	if err != nil {
 		return next, err
-	}
-	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch)}); err != nil {
-		return next, fmt.Errorf("look for new packs: %w", err)
-	}
-	w.dropIncompleteBaselines()
-	if use := repo.IndexUse(); use.Declined > 0 {
-		r.node.Host.Log.Warn("the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",
-			"packs", use.Declined, "index-bytes", use.Bytes, "limit-bytes", use.Limit)
 	}
 	writer, err := repo.NewWriter(repository.WriterConfig{
 		Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch), Node: r.node.Host.Node,
 	})
 	if err != nil {
+		endTier()
 		return next, fmt.Errorf("open writer: %w", err)
 	}
 	s := &session{
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
 		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
-		disks: &w.disks,
+		disks: &w.disks, baseline: w.baseline, endTier: endTier,
 	}
 	if a.Options.Cut == round.CutBarrier {
 		s.between = stepChannels
@@ -86,7 +85,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 			return next, err
 		}
 	}
-	w.chooseReferences(ctx, s, repo)
+	if !a.Options.IsTransient() {
+		w.chooseReferences(ctx, s, repo)
+	}
 	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
 		g.disks, err = g.Owner().BorrowDisks(ctx)
 		return err

@@ -30,7 +30,8 @@ import (
 // Concurrency: only one step runs at a time. In a step, each guest has its own goroutine, which
 // only accesses its own guestCut.
 type session struct {
-	storedBases map[repository.Ref]storedBase // the worker's
+	storedBases map[repository.Ref]storedBase            // the worker's
+	baseline    func(guest, kind, name string) *baseline // likewise
 
 	node    *Node
 	cluster *guest.Cluster
@@ -40,6 +41,7 @@ type session struct {
 	writer  *repository.Writer
 	scratch int64  // disk space reserved for the guests' disks, in bytes
 	endCut  func() // ends the cut in the data plane, if one has begun
+	endTier func() // lets the tier remove packs that the round has not used
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
@@ -71,11 +73,12 @@ type guestCut struct {
 	tracking *tracking // nil unless its memory is captured live
 	usage    usage     // when the round began
 
-	disks   []guest.Disk // that the checkpoint contains
-	volumes []*volume    // memory first
-	devices devstate.Captured
-	frames  []recordedFrames
-	ran     bool // the watchdog resumed the guest while it was being saved
+	disks     []guest.Disk // that the checkpoint contains
+	volumes   []*volume    // memory first
+	bootFiles []*volume    // those that persist has begun to store
+	devices   devstate.Captured
+	frames    []recordedFrames
+	ran       bool // the watchdog resumed the guest while it was being saved
 
 	// hidden is the memory that is not read for this cut. registered is the part of it that the
 	// guest has registered. Both are as they were when the guest had been paused.
@@ -145,6 +148,7 @@ func (s *session) discard() error {
 	s.endFlushes()
 	s.node.Scratch.Release(s.scratch)
 	s.scratch = 0
+	defer s.endTier()
 	return errors.Join(append(errs, s.writer.Abort())...)
 }
 

@@ -55,7 +55,9 @@ type stored struct {
 // Concurrency: owned by the worker of the guest's cluster.
 type baseline struct {
 	images map[objectKey]*repository.Image
-	failed bool // images were dropped because a round could not store its own
+	epoch  uint64 // of that checkpoint; 0 if the images are origins
+	failed bool   // images were dropped because a round could not store its own
+	inTier bool   // images were dropped because parts of them are only in the tier
 
 	origins map[objectKey]Origin // what the volume was restored from, unless a checkpoint was committed since
 
@@ -250,7 +252,7 @@ func (s *session) putOptions(g *guestCut, v *volume, o capture.Object, opt repos
 	opt.Refer, opt.Prefer = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files()
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
-		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData
+		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData && !s.options.IsTransient()
 	}
 	return opt
 }

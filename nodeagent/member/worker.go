@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/tier"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
 )
@@ -33,7 +34,11 @@ type worker struct {
 	pending []*volume               // volumes that are durable, but whose round is not committed or aborted yet
 
 	// The same goroutine owns these:
-	committed uint64          // epoch of the last round that it has seen committed; 0: none
+	source    *tier.Source    // the cluster's way into the tier
+	begun     round.Action    // that has prepared the last round
+	kept      uint64          // epoch of the last round that it has seen committed; 0: none
+	committed uint64          // the same for direct rounds
+	base      uint64          // the only stable checkpoint that the baselines of kept need; 0: unknown
 	shared    []basefile.File // see sharedFiles; nil until they are known
 	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
@@ -53,7 +58,7 @@ type worker struct {
 
 func newWorker(r *Rounds) *worker {
 	return &worker{rounds: r, wake: make(chan struct{}, 1), asked: make(chan func()), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
-		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{}}
+		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{}, source: r.node.Tier.Source(r.cluster.Name)}
 }
 
 // hand queues actions. An Abandon takes effect at once. hand never blocks.
@@ -91,6 +96,7 @@ func (w *worker) run(ctx context.Context) {
 				if err := errors.Join(w.free(), w.untrack()); err != nil {
 					w.rounds.node.Host.Log.Error("cannot clean up after the last round", "cluster", w.rounds.cluster.Name, "error", err)
 				}
+				w.source.Close()
 				w.awaitHooks()
 				return
 			}
@@ -250,43 +256,38 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 		r.done.Store(done)
 		r.total.Store(total)
 	})
-	if err != nil {
+	var volumes []*volume
+	for _, g := range slices.Concat(s.guests, s.finished) {
+		volumes = slices.Concat(volumes, g.volumes, g.bootFiles)
+	}
+	if err != nil && (!s.options.IsTransient() || errors.Is(err, repository.ErrDiverged)) {
 		// The baseline may be missing in the repository, so the next checkpoint reads everything.
-		for _, g := range slices.Concat(s.guests, s.finished) {
-			for _, v := range g.volumes {
-				*v.base = baseline{failed: true}
-			}
+		for _, v := range volumes {
+			*v.base = baseline{failed: true}
 		}
+	}
+	if err != nil {
 		return err
 	}
 	for _, g := range s.guests {
 		w.estimateLoss(g)
 	}
+	if s.options.IsTransient() {
+		if err := w.source.Replicate(ctx, s.epoch, s.options.Transient, image); err != nil {
+			return err
+		}
+	}
 	payload, err := proto.Marshal(image)
 	if err != nil {
 		return fmt.Errorf("encode image: %w", err)
 	}
-	for _, g := range slices.Concat(s.guests, s.finished) {
-		w.pending = append(w.pending, g.volumes...)
-	}
+	w.pending = volumes
 	// Free the round's memory now, because its outcome may take long to arrive.
 	if err := w.discard(); err != nil {
 		return err
 	}
 	r.post(func(m *round.Member) { m.PersistDone(epoch, payload) })
 	return nil
-}
-
-// keep makes a committed round the baseline of the next one, and tells the data plane that it is
-// durable.
-func (w *worker) keep(epoch round.Epoch) error {
-	for _, v := range w.pending {
-		v.keep()
-	}
-	w.pending = nil
-	w.committed = uint64(epoch)
-	w.rounds.node.Wire.Plane.Durable(w.rounds.cluster.Name, uint64(epoch))
-	return w.discard()
 }
 
 // discard frees the memory of the last round. It keeps the session if guests may still be paused,

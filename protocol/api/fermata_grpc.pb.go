@@ -63,7 +63,6 @@ const (
 	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
 	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
-	Operator_CreateWebLink_FullMethodName    = "/fermata.v1.Operator/CreateWebLink"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -149,8 +148,6 @@ type OperatorClient interface {
 	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
 	// EndJob fails with class not-found if the job has no cluster.
 	EndJob(ctx context.Context, in *EndJobRequest, opts ...grpc.CallOption) (*EndJobReply, error)
-	// CreateWebLink returns a link that logs one browser in to this coordinator's web page, as the caller.
-	CreateWebLink(ctx context.Context, in *CreateWebLinkRequest, opts ...grpc.CallOption) (*WebLink, error)
 }
 
 type operatorClient struct {
@@ -642,16 +639,6 @@ func (c *operatorClient) EndJob(ctx context.Context, in *EndJobRequest, opts ...
 	return out, nil
 }
 
-func (c *operatorClient) CreateWebLink(ctx context.Context, in *CreateWebLinkRequest, opts ...grpc.CallOption) (*WebLink, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(WebLink)
-	err := c.cc.Invoke(ctx, Operator_CreateWebLink_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -735,8 +722,6 @@ type OperatorServer interface {
 	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
 	// EndJob fails with class not-found if the job has no cluster.
 	EndJob(context.Context, *EndJobRequest) (*EndJobReply, error)
-	// CreateWebLink returns a link that logs one browser in to this coordinator's web page, as the caller.
-	CreateWebLink(context.Context, *CreateWebLinkRequest) (*WebLink, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -857,9 +842,6 @@ func (UnimplementedOperatorServer) EndAttempt(context.Context, *EndAttemptReques
 }
 func (UnimplementedOperatorServer) EndJob(context.Context, *EndJobRequest) (*EndJobReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method EndJob not implemented")
-}
-func (UnimplementedOperatorServer) CreateWebLink(context.Context, *CreateWebLinkRequest) (*WebLink, error) {
-	return nil, status.Error(codes.Unimplemented, "method CreateWebLink not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -1453,24 +1435,6 @@ func _Operator_EndJob_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Operator_CreateWebLink_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(CreateWebLinkRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(OperatorServer).CreateWebLink(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Operator_CreateWebLink_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(OperatorServer).CreateWebLink(ctx, req.(*CreateWebLinkRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1573,10 +1537,6 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "EndJob",
 			Handler:    _Operator_EndJob_Handler,
-		},
-		{
-			MethodName: "CreateWebLink",
-			Handler:    _Operator_CreateWebLink_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -19,7 +19,8 @@ func LevelName(level string) string {
 // Domain returns the options of a member. They are zero if x is nil.
 func (x *TransientRound) Domain() round.Transient {
 	return round.Transient{
-		BegunUnixNS: x.GetBegunUnixNs(), Base: x.GetBase(), Keep: x.GetKeep().Domain(),
+		BegunUnixNS: x.GetBegunUnixNs(), Base: x.GetBase(),
+		KeepFrom: x.GetKeep().GetFrom(), Draining: x.GetKeep().GetDraining(),
 		Partner: x.GetPartner().GetNode(), Address: x.GetPartner().GetAddress(), Releases: x.GetReleases(),
 	}
 }

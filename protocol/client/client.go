@@ -63,6 +63,11 @@ func (c *Client) Checkpoint(ctx context.Context, req *api.CheckpointRequest) (*a
 	return await(ctx, c.op.TakeCheckpoint, req, (*api.Event).GetCheckpoint)
 }
 
+// Drain makes the newest transient checkpoint of a cluster a stable one.
+func (c *Client) Drain(ctx context.Context, cluster string) (*api.Checkpoint, error) {
+	return await(ctx, c.op.DrainCheckpoint, &api.DrainCheckpointRequest{Cluster: cluster}, (*api.Event).GetCheckpoint)
+}
+
 // Rollback returns a cluster to its checkpoint with the ID CLUSTER@EPOCH, whether the cluster runs or not. Everything
 // that its guests have done since is lost, and its faults end.
 func (c *Client) Rollback(ctx context.Context, checkpoint string) (*api.RestartReport, error) {

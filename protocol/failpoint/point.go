@@ -124,6 +124,27 @@ func LazyPoints() []Point {
 	return []Point{AgentAfterServeDisk, AgentBeforeSwitchDisk, AgentAfterSwitchDisk}
 }
 
+// The points of a transient checkpoint and its drain.
+const (
+	AgentBeforeReplicate   Point = "nodeagent/before-replicate"      // the image is only in the node's own tier
+	AgentBeforeKeepPart    Point = "nodeagent/before-keep-part"      // the partner has the packs, but not the part
+	AgentBeforeDrainPart   Point = "nodeagent/before-drain-part"     // nothing of the part is in the repository
+	AgentAfterDrainPart    Point = "nodeagent/after-drain-part"      // the part is durable there, no answer is sent
+	CoordinatorBeforeDrain Point = "coordinator/before-drain-commit" // all parts are durable, there is no manifest
+	CoordinatorAfterDrain  Point = "coordinator/after-drain-commit"  // there is a manifest, but etcd does not know
+)
+
+// TierPoints lists the points of a transient checkpoint and its drain, in their order.
+func TierPoints() []Point {
+	return []Point{
+		AgentBeforeReplicate, AgentBeforeKeepPart, AgentBeforeDrainPart, AgentAfterDrainPart,
+		CoordinatorBeforeDrain, CoordinatorAfterDrain,
+	}
+}
+
+// NeedsTier reports whether only transient checkpoints reach p.
+func (p Point) NeedsTier() bool { return slices.Contains(TierPoints(), p) }
+
 // NeedsDisks reports whether only guests with disks reach p.
 func (p Point) NeedsDisks() bool {
 	return slices.Contains(DiskPoints(), p) || slices.Contains(LazyPoints(), p)
@@ -142,5 +163,5 @@ func Points() []Point {
 		AgentAfterRecordChannels, AgentBeforeResume, AgentAfterResume, AgentBeforePersist, AgentAfterPersist,
 		AgentBeforeJournal, AgentAfterJournal, AgentBeforeFinish, AgentAfterFinish, AgentAfterCreate,
 		AgentBeforeRelease,
-	}, DiskPoints(), LazyPoints())
+	}, DiskPoints(), LazyPoints(), TierPoints())
 }

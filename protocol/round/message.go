@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"fermata/protocol/tier"
 )
 
 // Errors with which a Member refuses a request, or a Lead refuses a reply. ErrFenced
@@ -74,7 +72,8 @@ type Options struct {
 type Transient struct {
 	BegunUnixNS int64
 	Base        uint64 // never 0
-	Keep        tier.Keep
+	KeepFrom    uint64 // see tier.Keep
+	Draining    uint64 // likewise
 	Partner     string
 	Address     string // of the partner
 	Releases    bool   // the commit lets held frames leave the cluster

@@ -37,7 +37,9 @@ func Partners(members, spare []Node, before map[string]string) (partners map[str
 		}
 	}
 	// In this order, two nodes at a distance of half of all differ in their group, unless that is larger.
-	slices.SortFunc(single, func(a, b Node) int { return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(single, func(a, b Node) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Name, b.Name))
+	})
 	for i, half := 0, (len(single)+1)/2; i+half < len(single); i++ {
 		if a, b := single[i], single[i+half]; a.Group != b.Group {
 			assign(a.Name, b.Name)

@@ -35,6 +35,7 @@ type clusterRecord struct {
 	Lineage  store.Lineage    `json:"lineage,omitzero"`
 
 	Checkpoints *checkpointsRecord `json:"checkpoints,omitempty"`
+	Tier        store.Tier         `json:"tier,omitzero"`
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
 	Reliability store.Reliability  `json:"reliability,omitzero"`
 	Job         store.Job          `json:"job,omitzero"`
@@ -108,7 +109,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
 		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
-		StandardDevices: c.StandardDevices,
+		StandardDevices: c.StandardDevices, Tier: c.Tier,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -140,7 +141,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
 		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
-		StandardDevices: r.StandardDevices,
+		StandardDevices: r.StandardDevices, Tier: r.Tier,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

@@ -1,0 +1,69 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// Drains moves transient checkpoints to the repository; see tiers.Tiers.
+type Drains interface {
+	Drain(ctx context.Context, cluster, by string, progress func(*api.Event)) (*api.Checkpoint, error)
+	Empty(ctx context.Context, cluster string) error
+}
+
+// The pause after a drain that has failed doubles from firstDrainRetry to lastDrainRetry. The tiers fill up meanwhile.
+const (
+	firstDrainRetry = time.Second
+	lastDrainRetry  = time.Minute
+)
+
+// tendTiers begins the transient checkpoints of a cluster, and drains one if that cannot wait for the schedule. It
+// returns when to look again, or zero if the schedule decides.
+func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedule, now time.Time) (time.Time, error) {
+	if plan.Transient != spec.Never {
+		w.mu.Lock()
+		w.begin(w.cluster, transientDuty, false)
+		w.mu.Unlock()
+	}
+	leaves := len(c.Tier.Partners) > 0 && !c.ShouldRun() && w.Term.Claimed(w.cluster) == "" &&
+		(c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.State == api.ClusterState_CLUSTER_STATE_BROKEN)
+	if !leaves && c.Tier.Draining.Epoch == 0 && (!c.Tier.Urgent || len(c.Tier.Kept) == 0) {
+		return time.Time{}, nil
+	}
+	if done := c.Checkpoints; done.Failures > 0 {
+		if retry := done.Tried.Add(min(firstDrainRetry<<min(done.Failures-1, 8), lastDrainRetry)); now.Before(retry) {
+			return retry, nil
+		}
+	}
+	if leaves {
+		return now, w.noteDrain(ctx, w.Drains.Empty(ctx, w.cluster))
+	}
+	return now, w.drain(ctx)
+}
+
+func (w *watch) drain(ctx context.Context) error {
+	_, err := w.Drains.Drain(ctx, w.cluster, history.Automatic, func(*api.Event) {})
+	return w.noteDrain(ctx, err)
+}
+
+// noteDrain records a drain that has failed like a checkpoint that has.
+func (w *watch) noteDrain(ctx context.Context, err error) error {
+	switch {
+	case err == nil, errors.Is(err, tiers.ErrNothing):
+		return nil
+	case ctx.Err() != nil, fault.ClassOf(err) == fault.Busy:
+		return err
+	}
+	w.Logger.Warn("drain failed", "cluster", w.cluster, "error", err)
+	now, why := w.Clock.Now(), store.ClipReason(text.OneLine(err))
+	return w.record(ctx, func(c store.Checkpoints) store.Checkpoints { return c.Failed(now, why) })
+}

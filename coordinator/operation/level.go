@@ -1,0 +1,156 @@
+package operation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
+	"fermata/imageio/manifest"
+	"fermata/imageio/repository"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/tier"
+)
+
+// This file lets a restart use transient checkpoints.
+
+// crashesAgain is the time after a recovery in which a failure of its guests is blamed on their checkpoint.
+const crashesAgain = time.Minute
+
+// addTransient adds the epochs of a cluster's transient checkpoints to those of the stable ones. A checkpoint that
+// has both levels counts as stable, because the tiers are about to drop it.
+func (s *search) addTransient(c store.Cluster, stable []uint64) []uint64 {
+	s.transient = map[uint64]tier.Checkpoint{}
+	for _, k := range c.Tier.Kept {
+		if !slices.Contains(stable, k.Epoch) {
+			s.transient[k.Epoch], stable = k, append(stable, k.Epoch)
+		}
+	}
+	slices.Sort(stable)
+	slices.Reverse(stable)
+	return stable
+}
+
+// passOver leaves out the candidates that lead to the crash of the last recovery, if there are others.
+func (s *search) passOver() {
+	i := slices.IndexFunc(s.left, func(epoch uint64) bool { return epoch < s.doomed })
+	if i <= 0 {
+		return
+	}
+	s.left = s.left[i:]
+	s.skipped = append(s.skipped, fmt.Sprintf(
+		"%s and later ones: the guests have failed again soon after a restart from it",
+		manifest.Round{Cluster: s.cluster, Epoch: s.doomed}))
+}
+
+// doomed returns the checkpoint from which the last recovery has restarted a cluster, if that seems to contain the
+// cause of the failure, and otherwise 0. Transient checkpoints follow each other so closely that this is likely.
+func (r *Runner) doomed(c store.Cluster) uint64 {
+	s, err := spec.Stored(c.Name, c.Spec)
+	lost := slices.ContainsFunc(c.AssignedNodes(), func(node string) bool { return r.Nodes.Lost(node) != nil })
+	if err != nil || s.Policies.Checkpoint.Transient == spec.Never || lost || c.Recovery.Attempts == 0 ||
+		c.Lineage.Begun.IsZero() || c.Recovery.Noticed.Sub(c.Lineage.Begun) > crashesAgain {
+		return 0
+	}
+	return c.Lineage.Origin
+}
+
+// inspectTransient is inspect for a transient checkpoint. The nodes of the plan fetch their parts.
+//
+// On error: the class is corrupt if another checkpoint should be tried.
+func (r *restart) inspectTransient(ctx context.Context, from manifest.Round, k tier.Checkpoint) (*source, error) {
+	lost := func(err error) error {
+		if ctx.Err() != nil {
+			return err
+		}
+		return fault.Wrap(fault.Corrupt, err, "transient checkpoint %s", from)
+	}
+	base, err := r.readManifest(ctx, manifest.Round{Cluster: from.Cluster, Epoch: k.Base})
+	if errors.Is(err, repository.ErrNotFound) {
+		return nil, lost(err)
+	} else if err != nil {
+		return nil, err
+	}
+	found, err := r.findParts(ctx, k)
+	if err != nil {
+		return nil, lost(err)
+	}
+	m, err := found.Manifest()
+	if err != nil {
+		return nil, err
+	}
+	src, err := r.planFor(ctx, from, m)
+	if err != nil {
+		return nil, err
+	}
+	if err := found.Stage(ctx, src.Parts, base, r.up.Progress); err != nil {
+		return nil, lost(err)
+	}
+	src.Base = k.Base
+	return src, nil
+}
+
+// findParts asks the nodes that have answered the restart, and those holders that it has not asked.
+func (r *restart) findParts(ctx context.Context, k tier.Checkpoint) (*tiers.Found, error) {
+	c, err := r.Store.Cluster(ctx, r.cluster)
+	if err != nil {
+		return nil, err
+	}
+	unseen := slices.DeleteFunc(c.Holders(), func(name string) bool { return r.up.Seen.Find(name) != nil })
+	ask, err := r.Store.NodesNamed(ctx, unseen)
+	if err != nil {
+		return nil, err
+	}
+	ask = slices.DeleteFunc(ask, func(n *api.NodeInfo) bool { return !n.GetAlive() })
+	for _, v := range r.up.Seen {
+		if v.Answered && (v.Info.GetTier().GetNewest()[r.cluster] > 0 || slices.Contains(c.Holders(), v.Info.GetName())) {
+			ask = append(ask, v.Info)
+		}
+	}
+	return r.Tiers.Find(ctx, c, k, ask)
+}
+
+// lostWork returns for how long the guests of a cluster with transient checkpoints have run beyond one, at most.
+func (s *search) lostWork(taken, now time.Time) time.Duration {
+	c := s.record
+	if len(c.Tier.Partners) == 0 || c.Lineage.Begun.IsZero() {
+		return 0
+	}
+	if c.Recovery.Phase != store.Healthy {
+		now = c.Recovery.Noticed
+	}
+	return max(min(now.Sub(taken), now.Sub(c.Lineage.Begun)), 0)
+}
+
+// releaseStable makes sure that no transient checkpoint needs a stable one that is about to be deleted.
+func (r *Runner) releaseStable(ctx context.Context, cluster string, epoch uint64) error {
+	err := r.Term.Surely(ctx, func(ctx context.Context) error {
+		return r.Store.UpdateCluster(ctx, r.Term.Fence(), cluster, func(c *store.Cluster) error {
+			id := manifest.Round{Cluster: cluster, Epoch: epoch}
+			if _, transient := c.Tier.Find(epoch); transient {
+				return fault.New(fault.Invalid, "checkpoint %s is transient; newer ones replace it by themselves", id)
+			}
+			if c.Tier.Needs(epoch) {
+				return fault.WithHint(fault.New(fault.Busy, "transient checkpoints build on checkpoint %s", id),
+					"take a newer one with fermata checkpoint "+cluster)
+			}
+			c.Tier.Ledger = c.Tier.Deleting(epoch)
+			return nil
+		})
+	})
+	if errors.Is(err, store.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+// stillNeeded implements archive.Needed.
+func (r *Runner) stillNeeded(ctx context.Context, cluster string, epoch uint64) bool {
+	c, _ := r.Store.Outline(ctx, cluster) // if the store does not answer, the holds are in doubt, too
+	return c.Tier.Draining.Epoch == epoch || r.leader.Holds().Needed(ctx, cluster, epoch)
+}

@@ -1,0 +1,123 @@
+package operation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"fermata/coordinator/term"
+	"fermata/coordinator/tiers"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/outside"
+	"fermata/protocol/text"
+	"fermata/protocol/tier"
+)
+
+// ErrDirect says that the tiers cannot take a checkpoint until one has gone straight to the repository.
+var ErrDirect = errors.New("the next checkpoint goes straight to the repository")
+
+// TakeTransient takes a transient checkpoint that no operator has asked for. It touches neither the repository nor the
+// history, and gives way to operators' commands.
+//
+// On error: ErrDirect, tier.ErrRebased, or the class is busy if the checkpoint has to wait for its turn.
+func (r *Runner) TakeTransient(ctx context.Context, cluster string) error {
+	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
+		end, err := r.Term.Claim(ctx, cluster, term.Work{Text: tiers.Round, GiveWay: giveWay, Quiet: true})
+		if err != nil {
+			return err
+		}
+		defer end()
+		c := r.checkpointing(&api.CheckpointRequest{Cluster: cluster, Transient: true}, quiet)
+		c.routine = true
+		if err := c.plan(ctx); err != nil {
+			return err
+		}
+		_, err = c.takeTransient(ctx)
+		return err
+	})
+}
+
+// takeBestLevel takes a transient checkpoint, or else a direct one that says why.
+func (c *checkpoint) takeBestLevel(ctx context.Context) (*api.Event, error) {
+	outcome, err := c.takeTransient(ctx)
+	if errors.Is(err, tier.ErrRebased) {
+		if c.cluster, err = c.Store.Cluster(ctx, c.cluster.Name); err == nil {
+			outcome, err = c.takeTransient(ctx)
+		}
+	}
+	if errors.Is(err, ErrDirect) {
+		result, directErr := c.take(ctx)
+		if done := result.GetCheckpoint(); done != nil {
+			done.Warnings = append(done.Warnings, "it is a stable one: "+text.OneLine(errors.Unwrap(err)))
+		}
+		return result, directErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	done, err := outcome.Checkpoint()
+	return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: done}}, err
+}
+
+// fallThrough is ErrDirect with its cause.
+type fallThrough struct{ cause error }
+
+func (f fallThrough) Error() string { return fmt.Sprintf("%s; %s", f.cause, ErrDirect) }
+
+func (f fallThrough) Is(target error) bool { return target == ErrDirect }
+
+func (f fallThrough) Unwrap() error { return f.cause }
+
+// takeTransient takes the checkpoint in a round that writes to the tiers.
+func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) {
+	name, ledger := c.cluster.Name, c.cluster.Tier.Ledger
+	if c.options.LeavesOut {
+		return nil, fault.New(fault.Unavailable, "cluster %s has lost a node, so it can take only stable checkpoints", name)
+	}
+	partners, err := c.Tiers.Partners(ctx, c.cluster, c.infos)
+	if err != nil {
+		return nil, err
+	}
+	if ledger.Base < c.cluster.Since {
+		return nil, fallThrough{errors.New("the guests have no stable checkpoint to build on")}
+	}
+	var epoch uint64
+	err = c.Term.Surely(ctx, func(ctx context.Context) (err error) { // Base has made it newer than all in the repository
+		epoch, err = c.Store.NextEpoch(ctx, c.Term.Fence(), name, 0)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("choose an epoch for cluster %s: %w", name, err)
+	}
+	outcome := &tiers.Outcome{Tiers: c.Tiers, Taken: c.about(epoch), Skew: c.skew(), Base: ledger.Base, Partners: partners}
+	outcome.Taken.Estimate = c.cluster.Tier.Cost
+	job := c.job(epoch)
+	job.Store, job.Outcome = outcome, outcome
+	job.Transient = func(node string) *api.TransientRound {
+		return &api.TransientRound{
+			BegunUnixNs: c.begun.UnixNano(), Base: ledger.Base, Keep: api.TierKeepOf(name, ledger.Keep()),
+			Partner: partners[node], Releases: !c.spec.Has(outside.Hold),
+		}
+	}
+	err = c.Rounds.Run(c.Term.Context(), ctx, job)
+	switch fault.ClassOf(err) {
+	case fault.NoSpace, fault.Mismatch, fault.Corrupt:
+		return nil, fallThrough{err}
+	}
+	return outcome, err
+}
+
+// earlierTransient is earlier for a transient checkpoint.
+func (c *checkpoint) earlierTransient(ctx context.Context) (*api.Checkpoint, error) {
+	cluster, err := c.Store.Outline(ctx, c.req.GetCluster())
+	for _, k := range cluster.Tier.Kept {
+		if k.Request == c.req.GetRequestId() {
+			return tiers.Describe(c.req.GetCluster(), k), nil
+		}
+	}
+	return nil, err
+}
+
+// AdmitStable returns an error if the cluster of a job may not have another checkpoint in the repository.
+func (r *Runner) AdmitStable(ctx context.Context, cluster string) error { return r.admit(ctx, cluster) }

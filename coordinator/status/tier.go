@@ -1,0 +1,45 @@
+package status
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"fermata/coordinator/record"
+	"fermata/coordinator/schedule"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+)
+
+// Tier says how the tiers protect a cluster. It returns nil if the cluster does not use them. nodes need not be all.
+func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.Time) *api.TierStatus {
+	t := c.Tier
+	if plan.Transient == spec.Never && len(t.Kept) == 0 && t.Draining.Epoch == 0 {
+		return nil
+	}
+	out := &api.TierStatus{
+		IntervalMs: uint64(schedule.TransientInterval(plan, c, now).Milliseconds()), CostUs: uint64(t.Cost.Microseconds()),
+		UndrainedBytes: schedule.Undrained(c), Partners: t.Partners, DrainProblem: t.DrainProblem,
+	}
+	if newest, ok := t.Newest(); ok {
+		out.NewestId, out.NewestUnixNs = record.ID(c.Name, newest.Epoch), newest.Begun.UnixNano()
+	}
+	if t.Draining.Epoch != 0 {
+		out.DrainingId = record.ID(c.Name, t.Draining.Epoch)
+	}
+	if plan.Transient == spec.Never || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+		return out
+	}
+	holders := c.Holders()
+	for _, n := range nodes {
+		if _, holds := slices.BinarySearch(holders, n.GetName()); holds && !n.GetAlive() && len(t.Kept) > 0 {
+			out.Unprotected = "node " + n.GetName() + ", which has a copy, is lost"
+		}
+	}
+	if t.Base < c.Since && len(t.Kept) == 0 {
+		out.Unprotected = "transient checkpoints begin after the next stable one"
+	}
+	out.Unprotected = cmp.Or(t.Unprotected, out.Unprotected)
+	return out
+}

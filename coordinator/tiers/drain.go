@@ -1,0 +1,297 @@
+package tiers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/nodeconn"
+	"fermata/coordinator/record"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
+	"fermata/protocol/text"
+	"fermata/protocol/tier"
+	"fermata/protocol/wait"
+)
+
+// ErrNothing says that a cluster has no transient checkpoint.
+var ErrNothing = errors.New("no transient checkpoint")
+
+// stepDrain is the only step of a drain in progress events.
+const stepDrain = "store"
+
+// Drain makes the newest transient checkpoint of a cluster a stable one, beside later rounds. It first completes a
+// drain that has begun. by is history.Automatic, or empty for the caller.
+//
+// On error: ErrNothing if there is none.
+func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*api.Event)) (*api.Checkpoint, error) {
+	asked, err := t.Store.Outline(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	wanted, _ := asked.Tier.Newest()
+	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
+		return nil, fault.New(fault.NotFound, "cluster %s has %w that is newer than its stable ones", cluster, ErrNothing)
+	}
+	end, err := t.turn(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	for {
+		done, err := t.drainNext(ctx, cluster, by, progress)
+		if errors.Is(err, ErrNothing) { // somebody else has been faster
+			return t.newestStable(ctx, cluster, wanted.Epoch)
+		}
+		if err != nil || done.GetEpoch() >= wanted.Epoch {
+			return done, err
+		}
+	}
+}
+
+func (t *Tiers) newestStable(ctx context.Context, cluster string, oldest uint64) (*api.Checkpoint, error) {
+	epochs, err := t.Archive.Epochs(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
+	if len(epochs) == 0 || epochs[0] < oldest {
+		return nil, fault.New(fault.Aborted, "%s was lost or left behind, so there is %w",
+			record.ID(cluster, oldest), ErrNothing)
+	}
+	m, err := t.Archive.Unsuspected(ctx, cluster, epochs[0])
+	if err != nil {
+		return nil, err
+	}
+	return record.Checkpoint(m)
+}
+
+// turn waits until no other drain of a cluster runs.
+func (t *Tiers) turn(ctx context.Context, cluster string) (end func(), err error) {
+	for {
+		t.mu.Lock()
+		other := t.draining[cluster]
+		if other == nil {
+			break
+		}
+		t.mu.Unlock()
+		select {
+		case <-other:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	defer t.mu.Unlock()
+	if t.draining == nil {
+		t.draining = map[string]chan struct{}{}
+	}
+	mine := make(chan struct{})
+	t.draining[cluster] = mine
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		delete(t.draining, cluster)
+		close(mine)
+	}, nil
+}
+
+// drainNext drains one checkpoint. It records which, so that a successor completes the drain.
+func (t *Tiers) drainNext(
+	ctx context.Context, cluster, by string, progress func(*api.Event),
+) (done *api.Checkpoint, err error) {
+	var c store.Cluster
+	err = t.update(ctx, cluster, func(now *store.Cluster) error {
+		if now.Tier.Ledger = now.Tier.BeginDrain(); now.Tier.Draining.Epoch == 0 {
+			return ErrNothing
+		}
+		c = *now
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer t.Wake(cluster)
+	k, begun := c.Tier.Draining, t.Clock.Now()
+	id := record.ID(cluster, k.Epoch)
+	about := &api.Operation{Kind: history.DrainCheckpoint, Cluster: cluster, By: by}
+	err = t.History.Run(ctx, about, func(ctx context.Context) (_ history.Result, err error) {
+		if done, err = t.store(ctx, c, progress); err == nil {
+			err = t.drained(ctx, cluster, k, t.Clock.Since(begun))
+		} else if ctx.Err() == nil {
+			err = errors.Join(err, t.failed(ctx, cluster, k, err))
+		}
+		if err != nil {
+			return history.Result{}, fmt.Errorf("drain %s: %w", id, err)
+		}
+		return history.Result{Text: "drained " + id, Checkpoint: id}, nil
+	})
+	return done, err
+}
+
+// store has the parts stored in the repository, and commits their manifest there.
+func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.Event)) (*api.Checkpoint, error) {
+	k := c.Tier.Draining
+	if err := t.Archive.Own(ctx); err != nil {
+		return nil, err
+	}
+	if m, err := t.Archive.Unsuspected(ctx, c.Name, k.Epoch); err == nil { // an earlier attempt got that far
+		return record.Checkpoint(m)
+	}
+	if err := t.Admit(ctx, c.Name); err != nil {
+		return nil, err
+	}
+	holders, err := t.Nodes.AwaitNamed(ctx, c.Holders())
+	if err != nil {
+		return nil, err
+	}
+	f, err := t.Find(ctx, c, k, slices.DeleteFunc(holders, func(n *api.NodeInfo) bool { return !n.GetAlive() }))
+	if err != nil {
+		return nil, err
+	}
+	images := make([]*api.NodeImage, len(f.parts))
+	g, gctx := errgroup.WithContext(ctx)
+	for i, p := range f.parts {
+		g.Go(func() (err error) {
+			images[i], err = t.storePart(gctx, p.HeldPart, k.Base, progress)
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	if err := failpoint.Inject(ctx, failpoint.CoordinatorBeforeDrain); err != nil {
+		return nil, err
+	}
+	taken, err := t.taken(c, k)
+	if err != nil {
+		return nil, err
+	}
+	outcome := t.Archive.Outcome(round.ID{Cluster: c.Name, Epoch: round.Epoch(k.Epoch)}, taken, 0)
+	if got, err := outcome.Commit(ctx, f.evidence(images)); err != nil {
+		return nil, err
+	} else if got != round.Committed {
+		return nil, fault.New(fault.Corrupt, "its epoch has been aborted in the repository")
+	}
+	if err := failpoint.Inject(ctx, failpoint.CoordinatorAfterDrain); err != nil {
+		return nil, err
+	}
+	return outcome.Checkpoint()
+}
+
+// storePart asks one holder after the other to store a part.
+func (t *Tiers) storePart(ctx context.Context, p *api.HeldPart, base uint64, progress func(*api.Event)) (
+	image *api.NodeImage, err error,
+) {
+	end, err := t.Rounds.Turn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	for _, h := range p.GetHolders() {
+		image, err = t.follow(ctx, h, stepDrain, progress, func(ctx context.Context, c api.TierClient) (updates, error) {
+			return c.DrainPart(ctx, &api.DrainPartRequest{Part: p, Base: base})
+		})
+		if class := fault.ClassOf(err); ctx.Err() != nil || class != fault.Unavailable && class != fault.Unknown {
+			break
+		}
+	}
+	return image, err
+}
+
+// drained records a drain whose manifest is committed, which lets the nodes free their packs. It waits for an operation
+// on the cluster, because a restart may have chosen the checkpoint while it was transient.
+func (t *Tiers) drained(ctx context.Context, cluster string, k tier.Checkpoint, took time.Duration) error {
+	err := wait.Until(ctx, inventory.Pause, func() (bool, error) {
+		holder := t.Term.Claimed(cluster)
+		return holder == "" || holder == Round, nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.update(ctx, cluster, func(c *store.Cluster) error {
+		if c.Tier.Draining.Epoch == k.Epoch && k.Begun.After(c.Checkpoints.Last) {
+			c.Checkpoints = c.Checkpoints.Taken(k.Begun, took)
+		}
+		c.Tier.Ledger, c.Tier.Urgent, c.Tier.DrainProblem = c.Tier.Drained(k.Epoch), false, ""
+		return nil
+	})
+}
+
+// failed records why a drain has failed. Unless the checkpoint is damaged or superseded, the next attempt reuses the
+// packs of this one.
+func (t *Tiers) failed(ctx context.Context, cluster string, k tier.Checkpoint, cause error) error {
+	c, err := t.Store.Outline(ctx, cluster)
+	if err != nil {
+		return err
+	}
+	damaged := fault.ClassOf(cause) == fault.Corrupt
+	_, kept := c.Tier.Find(k.Epoch)
+	abandons := damaged || !kept && (c.Tier.Base > k.Epoch || c.Since > k.Epoch)
+	if abandons {
+		id := round.ID{Cluster: cluster, Epoch: round.Epoch(k.Epoch)}
+		if _, err := t.Archive.Closing(id).Settle(ctx, "the drain has failed"); err != nil { // lets sweeps free its packs
+			return err
+		}
+	}
+	return t.update(ctx, cluster, func(c *store.Cluster) error {
+		c.Tier.DrainProblem = store.ClipReason(text.OneLine(cause))
+		if damaged {
+			c.Tier.Ledger = c.Tier.Damaged(k.Epoch)
+		} else if abandons {
+			c.Tier.Ledger = c.Tier.EndDrain(k.Epoch)
+		}
+		return nil
+	})
+}
+
+// Empty leaves nothing of a cluster that has stopped in the tiers of the nodes that answer. It drains the newest
+// checkpoint first, unless the work of the cluster's job is done.
+func (t *Tiers) Empty(ctx context.Context, cluster string) error {
+	c, err := t.Store.Cluster(ctx, cluster)
+	if err != nil || len(c.Tier.Partners) == 0 {
+		return err
+	}
+	if !c.Job.Void {
+		_, err := t.Drain(ctx, cluster, history.Automatic, func(*api.Event) {})
+		if err != nil && !errors.Is(err, ErrNothing) {
+			return err
+		}
+	}
+	holders, err := t.Store.NodesNamed(ctx, c.Holders())
+	if err != nil {
+		return err
+	}
+	var keep tier.Keep
+	err = t.update(ctx, cluster, func(now *store.Cluster) error {
+		if now.Since != c.Since || now.ShouldRun() || t.Term.Claimed(cluster) != "" {
+			return fault.New(fault.Busy, "cluster %s is in use again", cluster)
+		}
+		now.Tier = store.Tier{Ledger: tier.Ledger{Closed: now.Epoch}, Cost: now.Tier.Cost}
+		keep = now.Tier.Keep()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	var calls sync.WaitGroup
+	for _, n := range holders {
+		if client, err := t.client(holderOf(n)); err == nil && n.GetAlive() {
+			calls.Go(func() { // a node that misses this call is told with its next heartbeat
+				_, _ = nodeconn.Once(ctx, silence, func(ctx context.Context) (*api.TrimTierReply, error) {
+					return client.TrimTier(ctx, api.TierKeepOf(cluster, keep))
+				})
+			})
+		}
+	}
+	calls.Wait()
+	return nil
+}

@@ -1,0 +1,162 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"fermata/imageio/manifest"
+	"fermata/imageio/repository"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
+)
+
+// Object names one image of a guest.
+type Object struct{ Guest, Kind, Name string }
+
+// Stable holds the images of this node's guests in a stable checkpoint. It is immutable.
+type Stable struct {
+	Epoch  uint64
+	Images map[Object]*repository.Image
+}
+
+// SetStable notes a direct checkpoint, so that the next drain need not read its trees.
+func (src *Source) SetStable(stable Stable) {
+	if s := src.store; s.cfg.Bytes > 0 {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.stable[src.chain.Cluster] = stable
+	}
+}
+
+// Stable returns what SetStable has noted, or what this node has drained since.
+func (src *Source) Stable() Stable { return src.store.stableOf(src.chain.Cluster) }
+
+// Close ends the source. Its parts stay.
+func (src *Source) Close() {
+	src.store.mu.Lock()
+	defer src.store.mu.Unlock()
+	delete(src.store.stable, src.chain.Cluster)
+}
+
+func (s *Store) stableOf(cluster string) Stable {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stable[cluster]
+}
+
+// drain is the work on one part.
+type drain struct {
+	repo   *repository.Repository
+	base   *manifest.Manifest
+	known  Stable // may be empty
+	reader *repository.Reader
+	writer *repository.Writer
+	stored Stable
+}
+
+// drain stores the images of a part in the repository, as a round of the same epoch would have.
+func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *storage.Meter) (*api.NodeImage, error) {
+	if err := failpoint.Inject(ctx, failpoint.AgentBeforeDrainPart); err != nil {
+		return nil, err
+	}
+	if err := s.stage(ctx, req.GetPart(), storage.NewMeter(0, nil)); err != nil {
+		return nil, err
+	}
+	repo, err := s.cfg.Storage.Within(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := req.GetPart().GetPart()
+	image, err := imageOf(repo, p)
+	if err != nil {
+		return nil, err
+	}
+	e := manifest.Round{Cluster: p.GetId().GetCluster(), Epoch: p.GetId().GetEpoch()}
+	d := &drain{repo: repo, stored: Stable{Epoch: e.Epoch, Images: map[Object]*repository.Image{}}}
+	if p.GetNode() == s.cfg.Node {
+		d.known = s.stableOf(e.Cluster)
+	}
+	if err := d.open(ctx, e, req.GetBase(), image); err != nil {
+		return nil, err
+	}
+	if err := d.store(ctx, image, meter, s.cfg.Pacer.Beside); err != nil {
+		return nil, errors.Join(err, d.writer.Abort())
+	}
+	s.mu.Lock()
+	if was, runs := s.stable[e.Cluster]; runs && was.Epoch <= e.Epoch && p.GetNode() == s.cfg.Node {
+		s.stable[e.Cluster] = d.stored
+	}
+	s.mu.Unlock()
+	return image, failpoint.Inject(ctx, failpoint.AgentAfterDrainPart)
+}
+
+func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *api.NodeImage) (err error) {
+	if d.base, err = d.repo.Manifest(ctx, e.Cluster, base); errors.Is(err, repository.ErrNotFound) {
+		return fault.Wrap(fault.Corrupt, err, "the stable checkpoint on which it builds")
+	} else if err != nil {
+		return err
+	}
+	if err := d.repo.RefreshFor(ctx, e, image.GetPacks()...); err != nil {
+		return err
+	}
+	if d.reader, err = d.repo.NewGuidedReader(slices.Concat(image.GetPacks(), d.base.Packs)); err != nil {
+		return err
+	}
+	d.writer, err = d.repo.NewWriter(repository.WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: image.GetNode()})
+	return err
+}
+
+// store stores the objects of an image, and makes it name their new packs.
+func (d *drain) store(
+	ctx context.Context, image *api.NodeImage, meter *storage.Meter, pace func(func() error) error,
+) error {
+	objects := map[Object]*api.ImageObject{}
+	for _, g := range image.GetGuests() {
+		for _, o := range g.GetObjects() {
+			objects[Object{g.GetGuest(), o.GetKind(), o.GetName()}] = o
+			meter.Grow(o.GetSizeBytes())
+		}
+	}
+	for key, o := range objects {
+		ref, err := storage.RefOf(o)
+		if err != nil {
+			return err
+		}
+		d.reader.Follow(ref, o.GetGuide())
+		opt := repository.PutOptions{Base: d.baseOf(ctx, key), Progress: meter.Object(), Background: pace}
+		if d.stored.Images[key], err = d.writer.PutStored(ctx, d.reader, ref, opt); err != nil {
+			return fmt.Errorf("guest %s: %s %s: %w", key.Guest, key.Kind, key.Name, err)
+		}
+	}
+	result, err := d.writer.Finish(ctx)
+	if err != nil {
+		return fmt.Errorf("make packs durable: %w", err)
+	}
+	for key, o := range objects {
+		o.Guide = d.writer.Guide(d.stored.Images[key].Ref)
+	}
+	image.Packs, image.StoredBytes, image.NewUniqueBytes = result.Packs, result.StoredBytes, result.NewUniqueBytes
+	image.TierBytes, image.Crowded = 0, false
+	return nil
+}
+
+// baseOf returns an earlier generation of an object that the repository has, or nil.
+func (d *drain) baseOf(ctx context.Context, key Object) *repository.Image {
+	if image := d.known.Images[key]; image != nil && image.Complete() {
+		return image
+	}
+	i := slices.IndexFunc(d.base.Guests, func(g manifest.Guest) bool { return g.Name == key.Guest })
+	if i < 0 || key.Kind == storage.KindDevices || key.Kind == storage.KindChannel { // these are wholly in the tier
+		return nil
+	}
+	o, found := d.base.Guests[i].Object(manifest.Kind(key.Kind), key.Name)
+	if !found {
+		return nil
+	}
+	image, _, _ := d.repo.BaseOf(ctx, o.Ref()) // without it, all leaves are read
+	return image
+}

@@ -1,0 +1,112 @@
+package tier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/imageio/pack"
+	"fermata/nodeagent/storage"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// fetchers is how many packs are checked or fetched at a time. Most are small, so round trips would dominate.
+const fetchers = 4
+
+// stage returns when the node holds an intact copy of a part.
+//
+// On error: the class is corrupt if no holder has an intact copy of some pack.
+func (s *Store) stage(ctx context.Context, held *api.HeldPart, meter *storage.Meter) error {
+	p, err := checkPart(held.GetPart())
+	if err != nil {
+		return err
+	}
+	end, err := s.use(p.key.Chain)
+	if err != nil {
+		return err
+	}
+	defer end()
+	to := s.packFS(p.key.Chain, false)
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(fetchers)
+	for i, id := range p.packs {
+		meter.Grow(p.Packs[i].GetSizeBytes())
+		g.Go(func() error {
+			defer meter.Object()(int64(p.Packs[i].GetSizeBytes()))
+			return s.stagePack(ctx, to, id, p.Packs[i], held.GetHolders())
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return fmt.Errorf("part of node %s: %w", p.key.Node, err)
+	}
+	return s.add(p)
+}
+
+func (s *Store) stagePack(
+	ctx context.Context, to *packFS, id pack.ID, want *api.TierPack, from []*api.TierHolder,
+) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	var errs []error
+	if s.has(id) {
+		if s.intact(id, want) {
+			return nil
+		}
+		s.cfg.Log.Warn("a pack in the tier is damaged", "cluster", to.chain.Cluster, "pack", id)
+		s.discard(id)
+		errs = append(errs, fmt.Errorf("node %s: %w", s.cfg.Node, errDamaged))
+	}
+	class := fault.Corrupt
+	for _, h := range from {
+		if h.GetNode() == s.cfg.Node {
+			continue
+		}
+		err := to.receive(id, func(w io.Writer) error { return s.fetch(ctx, peer{h.GetNode(), h.GetAddress()}, want, w) })
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, errDamaged) && fault.ClassOf(err) != fault.NotFound {
+			class = fault.Aborted // that copy may be intact
+		}
+		errs = append(errs, fmt.Errorf("node %s: %w", h.GetNode(), err))
+	}
+	errs = append(errs, errors.New("there is no other copy"))
+	return fault.New(class, "%s: %s", pack.Name(id), text.OneLine(errors.Join(errs...)))
+}
+
+var errDamaged = errors.New("its copy is damaged")
+
+// fetch writes another node's copy of a pack to w, and checks it.
+func (s *Store) fetch(ctx context.Context, from peer, want *api.TierPack, w io.Writer) error {
+	return s.peers.call(ctx, from, func(ctx context.Context, c api.PartnerClient, alive func()) error {
+		stream, err := c.FetchPack(ctx, want)
+		if err != nil {
+			return err
+		}
+		sum, got := newChecksum(), &api.TierPack{}
+		for got.SizeBytes <= want.GetSizeBytes() {
+			chunk, err := stream.Recv()
+			if err == io.EOF {
+				break
+			}
+			if err == nil {
+				_, err = io.MultiWriter(w, sum).Write(chunk.GetData())
+			}
+			if err != nil {
+				return err
+			}
+			got.SizeBytes += uint64(len(chunk.GetData()))
+			alive()
+		}
+		if got.Crc32C = sum.Sum32(); !samePack(got, want) {
+			return errDamaged
+		}
+		return nil
+	})
+}
