@@ -40,6 +40,11 @@ console_mib: 64   # console output to keep for each guest; older output is dropp
 # Limit for copying lazy disks in the background, for the whole node. It does not apply to data that
 # a guest or a checkpoint waits for. Default: no limit.
 # lazy_mib_per_s: 200
+# Where the node keeps transient checkpoints, its own and those of its partners. See docs/tiers.md.
+# tier:
+#   dir: /dev/shm/fermata-tier
+#   size_mib: 16384
+#   failure_group: rack1
 drain_budget: 2s  # how long to wait before a pause until the guest has received its frames
 # The agent stores a checkpoint more slowly while guests wait for processors. Without this pacing,
 # checkpoints are durable sooner, but guests answer more slowly meanwhile.

@@ -1,6 +1,7 @@
 branches:
   - cluster: trial-1
     checkpoint_id: demo@1
+    level: stable
     dry_run: false
     restart_ms: 412
     frames_injected: 0
@@ -27,6 +28,7 @@ branches:
     loads: []
   - cluster: trial-2
     checkpoint_id: demo@1
+    level: stable
     dry_run: false
     restart_ms: 412
     frames_injected: 0

@@ -1,6 +1,7 @@
 id: demo@1
 cluster: demo
 epoch: 1
+level: stable
 label: before upgrade
 created: "2023-11-14T22:13:22Z"
 qemu_version: 7.2.22

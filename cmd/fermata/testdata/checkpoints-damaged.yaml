@@ -1,6 +1,7 @@
 id: other@9
 cluster: other
 epoch: 9
+level: stable
 label: ""
 created: "2023-11-14T22:13:20Z"
 qemu_version: ""

@@ -1,6 +1,7 @@
 id: demo@10
 cluster: demo
 epoch: 10
+level: stable
 label: ""
 created: "2023-11-14T22:13:24Z"
 qemu_version: ""

@@ -2,6 +2,7 @@ checkpoints:
   - id: other@9
     cluster: other
     epoch: 9
+    level: stable
     label: ""
     created: "2023-11-14T22:13:20Z"
     qemu_version: ""

@@ -2,6 +2,7 @@ checkpoints:
   - id: demo@1
     cluster: demo
     epoch: 1
+    level: stable
     label: before upgrade
     created: "2023-11-14T22:13:22Z"
     qemu_version: 7.2.22
@@ -150,6 +151,7 @@ checkpoints:
   - id: demo@2
     cluster: demo
     epoch: 2
+    level: stable
     label: ""
     created: "2023-11-14T22:13:23Z"
     qemu_version: ""
@@ -180,6 +182,7 @@ checkpoints:
   - id: demo@10
     cluster: demo
     epoch: 10
+    level: stable
     label: ""
     created: "2023-11-14T22:13:24Z"
     qemu_version: ""
@@ -210,6 +213,7 @@ checkpoints:
   - id: other@9
     cluster: other
     epoch: 9
+    level: stable
     label: ""
     created: "2023-11-14T22:13:20Z"
     qemu_version: ""

@@ -1,4 +1,5 @@
 checkpoint_id: demo@1
+level: stable
 dry_run: true
 restart_ms: 0
 frames_injected: 0

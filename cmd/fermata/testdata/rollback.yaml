@@ -1,4 +1,5 @@
 checkpoint_id: demo@1
+level: stable
 dry_run: false
 restart_ms: 1234.5
 frames_injected: 3

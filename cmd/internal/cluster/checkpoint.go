@@ -56,6 +56,9 @@ says what to change.
 as 90s. A time without a zone is local. If earlier checkpoints suggest that this
 one may not be durable by then, it is not begun, and the exit status is 12.
 
+--transient returns as soon as the checkpoint is in the tiers of two nodes. If
+they cannot take it, it is a stable one, and the report says why.
+
 With --wait=false, the command prints the operation as soon as it has begun.
 Give its ID to "fermata operations wait".`,
 		Example: `  fermata checkpoint demo
@@ -101,6 +104,7 @@ Give its ID to "fermata operations wait".`,
 	c.Flags().StringVar(&cut, "cut", cutAuto, "auto, coloured or barrier")
 	c.Flags().BoolVar(&req.Full, "full", false, "read all memory, not only changed pages")
 	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory to verify change tracking")
+	c.Flags().BoolVar(&req.Transient, "transient", false, "store it only in the tiers of the nodes")
 	c.Flags().StringVar(&finishBy, "finish-by", "", "`time` by which it must be durable")
 	c.Flags().BoolVar(&waits, "wait", true, "wait until it is durable")
 	c.Flags().BoolVar(&req.DiscardChannels, "discard-channels", false, "omit frames in flight, to show that tests notice it")
@@ -192,6 +196,7 @@ func newCheckpointsCommand(o *operator, others []*cobra.Command) *cobra.Command 
 		newCheckpointsShowCommand(o),
 		newCheckpointsVerifyCommand(o),
 		newCheckpointsDeleteCommand(o),
+		newCheckpointsDrainCommand(o),
 	)
 	group.AddCommand(others...)
 	return group

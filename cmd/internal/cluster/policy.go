@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/view"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
 
 func newClusterPolicyCommand(o *operator) *cobra.Command {
@@ -54,6 +55,7 @@ type policyFlags struct {
 func (p *policyFlags) add(c *cobra.Command) {
 	flags := c.Flags()
 	flags.StringVar(&p.schedule.Every, "every", "", "`interval`, auto or never")
+	flags.StringVar(&p.schedule.Transient, "transient", "", "`interval` for the tiers, auto or never")
 	flags.StringVar(&p.schedule.Mtbf, "mtbf", "", "mean `time` between failures, or learn")
 	flags.Uint32Var(&p.keep.Last, "keep-last", 0, "keep the newest `N` checkpoints")
 	flags.Uint32Var(&p.keep.Hourly, "keep-hourly", 0, "keep the newest of each of the last `N` hours")
@@ -78,6 +80,7 @@ func (p *policyFlags) apply(flags *pflag.FlagSet, cluster *api.Cluster) (schedul
 	proto.Merge(r, cluster.GetRecovery().GetPolicy())
 	for flag, change := range map[string]func(){
 		"every":         func() { s.Every = p.schedule.Every },
+		"transient":     func() { s.Transient = p.schedule.Transient },
 		"mtbf":          func() { s.Mtbf = p.schedule.Mtbf },
 		"keep-last":     func() { s.Keep.Last = p.keep.Last },
 		"keep-hourly":   func() { s.Keep.Hourly = p.keep.Hourly },
@@ -122,6 +125,9 @@ running. Settings that you leave out do not change.
          from --mtbf, the mean time between failures (default %.0fh); with
          --mtbf learn, the coordinator counts the cluster's failures
   never  take no automatic checkpoints
+
+--transient is the interval between checkpoints in the tiers of the nodes, from
+50ms on. --every then says how often the newest is drained to the repository.
 
 After each automatic checkpoint, the coordinator deletes the checkpoints that no
 --keep rule keeps, also those that you have taken yourself. Without any rule, it
@@ -168,6 +174,9 @@ the next start or restart on.
 				}
 				if schedule != nil {
 					cluster, err = conn.SetSchedule(c.Context(), &api.SetScheduleRequest{Cluster: args[0], Schedule: schedule})
+				}
+				if asked, _ := spec.ScheduleOf(schedule); err == nil && asked.Transient != spec.Never && cluster.GetTier() == nil {
+					err = fault.New(fault.Mismatch, "the coordinator is too old for transient checkpoints, and has ignored them")
 				}
 				if err == nil && recovery != nil {
 					cluster, err = conn.SetRecovery(c.Context(), &api.SetRecoveryRequest{Cluster: args[0], Policy: recovery})

@@ -32,6 +32,8 @@ type Agent struct {
 		Preallocate bool   `yaml:"preallocate"`
 	} `yaml:"storage"`
 
+	Tier Tier `yaml:"tier"`
+
 	MemoryMiB   int64         `yaml:"memory_mib"`
 	AgentMiB    int64         `yaml:"agent_mib"`
 	CaptureMiB  int64         `yaml:"capture_mib"`
@@ -61,4 +63,11 @@ type Agent struct {
 
 	JobsDir    string   `yaml:"jobs_dir"`
 	JobBridges []string `yaml:"job_bridges"`
+}
+
+// Tier says where a node keeps transient checkpoints.
+type Tier struct {
+	Dir          string `yaml:"dir"`
+	SizeMiB      int64  `yaml:"size_mib"`
+	FailureGroup string `yaml:"failure_group,omitempty"`
 }

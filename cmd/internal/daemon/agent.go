@@ -16,6 +16,7 @@ import (
 	"fermata/nodeagent"
 	"fermata/nodeagent/admission"
 	"fermata/nodeagent/gateway"
+	"fermata/nodeagent/tier"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -40,6 +41,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		QEMU: f.QEMU, ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
 		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
+		Tier: tier.Settings{Dir: f.Tier.Dir, Bytes: f.Tier.SizeMiB << 20, Group: f.Tier.FailureGroup},
 		Jobs: admission.Dir(f.JobsDir), JobBridges: f.JobBridges,
 		Gateway:  gateway.Site{NATAllow: f.NATAllow, NATForJobs: f.NATForJobs, ForwardAddress: f.ForwardAddress},
 		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),

@@ -54,6 +54,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.coordinators(ctx, f, id)
 	c.agentDirectories(f)
 	c.memory(f)
+	c.tier(f)
 	c.qemu(ctx, f)
 	c.bridges(f.Bridges)
 	if err := yama.Check(); err != nil {

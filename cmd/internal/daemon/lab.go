@@ -92,6 +92,8 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.Int64Var(&cfg.NodeMemoryMiB, "node-memory", 4096, "each node's memory for guests, in `MiB`")
 	f.Int64Var(&cfg.NodeCaptureMiB, "node-capture", 1024, "each node's memory for copies, in `MiB`")
 	f.Int64Var(&cfg.NodeScratchMiB, "node-scratch", 0, "limit of each node's scratch files, in `MiB`")
+	f.Int64Var(&cfg.NodeTierMiB, "tier", 0, "give each node a tier of this size, in `MiB`")
+	f.Int64Var(&cfg.StorageMiBPerS, "storage-rate", 0, "limit for each node's writes, in `MiB` per second")
 	f.BoolVar(&cfg.Metrics, "metrics", false, "serve metrics, and write DIR/prometheus.yml")
 	f.StringVar(&cfg.Traces, "traces", "", "send traces to the collector at `unix:PATH`")
 	log.add(cmd)

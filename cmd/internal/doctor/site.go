@@ -150,7 +150,7 @@ func (s *site) configureAgent() error {
 	a.Coordinators, a.AllowedPaths = s.target().Addresses, []string{filepath.Dir(s.disk())}
 	a.Certificate, a.Key, a.CA, a.Plaintext, a.FabricPlaintext = id.Cert, id.Key, id.CA, false, false
 	a.MemoryMiB, a.AgentMiB, a.CaptureMiB = s.guestMiB, 0, 2*s.guestMiB
-	a.Bridges, a.JobBridges, a.NoPacing = nil, nil, true
+	a.Bridges, a.JobBridges, a.NoPacing, a.Tier = nil, nil, true, config.Tier{}
 	if _, err := os.Stat(a.Cgroup); err != nil { // an agent would create it, or share the default with the node's
 		a.Cgroup = lifecycle.NoCgroup
 	}

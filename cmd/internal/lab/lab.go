@@ -69,6 +69,8 @@ type Config struct {
 	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024
 	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
 	NodeScratchMiB int64 // each node's scratch_mib
+	NodeTierMiB    int64 // size of each node's tier, in memory; default: none
+	StorageMiBPerS int64 // storage.mib_per_s of each agent
 
 	Metrics bool   // the daemons serve metrics and profiles; see PrometheusConfig
 	Traces  string // unix:PATH of a collector of traces
@@ -142,7 +144,7 @@ func (c *Config) Validate() error {
 	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
 		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
 	}
-	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces())...)
+	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces(), c.checkStorage())...)
 }
 
 // Check returns an error if Run would refuse cfg. It changes nothing.
@@ -314,6 +316,9 @@ type agentSettings struct {
 
 	LazyMiBPerS int64 `yaml:"lazy_mib_per_s,omitempty"`
 
+	Tier    *tierSettings    `yaml:"tier,omitempty"`
+	Storage *storageSettings `yaml:"storage,omitempty"`
+
 	AllowedPaths []string `yaml:"allowed_paths"`
 	JobsDir      string   `yaml:"jobs_dir"`
 
@@ -338,6 +343,8 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
+		Tier:         l.tierSettings(name),
+		Storage:      l.storageSettings(),
 		JobsDir:      filepath.Join(dir, "jobs"),
 		Monitor:      l.monitorSettings(n.addr),
 	})

@@ -50,6 +50,8 @@ func commandThatShows(request proto.Message) string {
 		return "fermata cluster list"
 	case *api.CheckpointRequest:
 		return "fermata checkpoints list " + r.GetCluster()
+	case *api.DrainCheckpointRequest:
+		return "fermata checkpoints list " + r.GetCluster()
 	case *api.DeleteCheckpointRequest:
 		return "fermata checkpoints list"
 	case *api.InjectRequest:

@@ -21,6 +21,7 @@ type Checkpoint struct {
 	ID               string   `json:"id"`
 	Cluster          string   `json:"cluster"`
 	Epoch            uint64   `json:"epoch"`
+	Level            string   `json:"level"` // stable or transient
 	Label            string   `json:"label"`
 	Created          Instant  `json:"created"`
 	QEMUVersion      string   `json:"qemu_version"`
@@ -133,7 +134,7 @@ func OfCheckpoints(m *api.ListCheckpointsReply) Checkpoints {
 // OfCheckpoint converts a checkpoint of the API.
 func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 	c := Checkpoint{
-		ID: m.GetId(), Cluster: m.GetCluster(), Epoch: m.GetEpoch(), Label: m.GetLabel(),
+		ID: m.GetId(), Cluster: m.GetCluster(), Epoch: m.GetEpoch(), Label: m.GetLabel(), Level: api.LevelName(m.GetLevel()),
 		Created:     instant(m.GetCreatedUnixNs()),
 		QEMUVersion: m.GetQemuVersion(),
 		Cut:         word("CUT_", m.GetCut().String()),
@@ -185,6 +186,10 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 func (d Checkpoints) WriteTable(w io.Writer) error {
 	rows := render.NewRows("ID", "CREATED", "GUESTS", "PAUSE ms", "SILENT ms", "SKEW ms", "DURABLE ms", "DATA", "STORED", "FRAMES", "LABEL", "DAMAGE")
 	for _, c := range d.Checkpoints {
+		if c.Level == api.LevelTransient { // only the nodes know the rest
+			rows.Add(c.ID, render.Time(c.Created.Time), "", "", "", "", c.Level, "", render.Bytes(c.StoredBytes), "", c.Label, "")
+			continue
+		}
 		rows.Add(c.ID, render.Time(c.Created.Time), len(c.Guests), render.Millis(c.MaxPauseMS), silence(c.MaxSilentMS), render.Millis(c.SkewMS),
 			render.Millis(c.DurableMS), render.Bytes(c.NonZeroBytes), render.Bytes(c.StoredBytes), c.FramesRecorded, c.Label, c.Damage)
 	}
@@ -202,6 +207,14 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("damage", c.Damage)
 		return f.Write(w)
 	}
+	when := "durable"
+	if c.Level == api.LevelTransient {
+		f.Add("level", "transient: in the tiers of the nodes, not in the repository")
+		if when = "replicated"; len(c.Guests) == 0 { // only the nodes know the rest
+			f.Add(when, render.Millis(c.DurableMS)+" ms after the request")
+			return f.Write(w)
+		}
+	}
 	f.Add("qemu", c.QEMUVersion)
 	if c.MaxLostMS > 0 {
 		f.Add("lost work", "about "+render.Millis(c.MaxLostMS)+" ms at most, pause included")
@@ -215,7 +228,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	if c.EstimateMS > 0 {
 		durable += " (estimate: " + render.Millis(c.EstimateMS) + " ms)"
 	}
-	f.Add("durable", durable)
+	f.Add(when, durable)
 	distinct := ""
 	if c.UniqueBytes > 0 {
 		distinct = render.Bytes(c.UniqueBytes) + " distinct, "

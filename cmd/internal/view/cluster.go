@@ -31,7 +31,8 @@ type Cluster struct {
 	Schedule  Schedule `json:"checkpoint_schedule"`
 	Desired   string   `json:"desired_state"` // running or stopped
 	Recovery  Recovery `json:"recovery"`
-	Job       *Job     `json:"job,omitempty"` // only for the cluster of a batch job
+	Job       *Job     `json:"job,omitempty"`  // only for the cluster of a batch job
+	Tier      *Tier    `json:"tier,omitempty"` // only for a cluster with transient checkpoints
 }
 
 // Job is the batch job that has a cluster, or had it last.
@@ -53,7 +54,7 @@ type Uplink struct {
 	Network        string `json:"network"`
 	Node           string `json:"node"`
 	Bridge         string `json:"bridge"`
-	Outside        string `json:"outside"` // drop, allow or hold-until-durable
+	Outside        string `json:"outside"` // drop, allow, hold-until-durable or hold-until-replicated
 	FramesReceived uint64 `json:"frames_received"`
 	FramesSent     uint64 `json:"frames_sent"`
 	FramesWaiting  uint64 `json:"frames_waiting"` // held until a checkpoint is durable
@@ -124,6 +125,7 @@ func OfCluster(m *api.Cluster) Cluster {
 		Desired:   word("CLUSTER_STATE_", m.GetDesiredState().String()),
 		Recovery:  ofRecovery(m.GetRecovery()),
 		Job:       ofJob(m),
+		Tier:      ofTier(m.GetTier()),
 	}
 }
 
@@ -197,7 +199,7 @@ func (d Clusters) WriteTable(w io.Writer) error {
 // problems returns why the cluster does not run as it should, what is done about that, and why its
 // automatic checkpoints fail.
 func (c Cluster) problems() string {
-	all := slices.DeleteFunc([]string{c.Reason, c.Recovery.nextStep(c.Name), c.Schedule.problem()}, func(s string) bool { return s == "" })
+	all := slices.DeleteFunc([]string{c.Reason, c.Recovery.nextStep(c.Name), c.Schedule.problem(), c.Tier.problem()}, func(s string) bool { return s == "" })
 	return strings.Join(all, "; ")
 }
 
@@ -231,6 +233,7 @@ func (c Cluster) WriteTable(w io.Writer) error {
 	if c.Schedule.IntervalMs > 0 {
 		c.Schedule.add(&f)
 	}
+	c.Tier.add(&f)
 	if r := c.Recovery; r.Mode == "ask" || r.Mode == "auto" || r.Fencing != "off" {
 		r.add(&f, c.Name)
 	}

@@ -36,6 +36,8 @@ type Node struct {
 	Cordon          string   `json:"cordon"`             // why no guests are placed on the node; empty if they may be
 	Guests          []Guest  `json:"guests"`
 
+	Tier *NodeTier `json:"tier,omitempty"`
+
 	// CertificateExpires is the zero instant for a node without a certificate.
 	CertificateExpires Instant `json:"certificate_expires"`
 }
@@ -54,7 +56,7 @@ func OfNode(m *api.NodeInfo) Node {
 		QEMUVersion: m.GetQemuVersion(), Kernel: m.GetKernel(), KVM: m.GetKvm(),
 		Version: m.GetVersion(), Incarnation: m.GetIncarnation(),
 		Bridges: append([]string{}, m.GetBridges()...), Repository: m.GetRepositoryProblem(),
-		Cordon: m.GetCordon(), Guests: ofGuests(m.GetGuests()),
+		Cordon: m.GetCordon(), Guests: ofGuests(m.GetGuests()), Tier: ofNodeTier(m.GetTier()),
 
 		CertificateExpires: instant(m.GetCertificateNotAfterUnixNs()),
 	}
@@ -90,6 +92,7 @@ func (n Node) WriteTable(w io.Writer) error {
 	f.Add("address", n.Address)
 	f.Add("fabric", n.FabricAddress)
 	f.Add("memory", render.Bytes(n.MemoryFreeBytes)+" free of "+render.Bytes(n.MemoryBytes))
+	n.Tier.add(&f)
 	f.Add("cpus", n.CPUs)
 	f.Add("kvm", yesNo(n.KVM))
 	f.Add("qemu", n.QEMUVersion)

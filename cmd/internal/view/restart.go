@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"fermata/cmd/internal/render"
 	"fermata/protocol/api"
@@ -13,6 +14,8 @@ import (
 // Restart is the output of "restart" and "rollback".
 type Restart struct {
 	CheckpointID   string       `json:"checkpoint_id"`
+	Level          string       `json:"level"`                  // stable or transient
+	LostWorkMS     uint64       `json:"lost_work_ms,omitempty"` // only for a cluster with transient checkpoints
 	DryRun         bool         `json:"dry_run"`
 	RestartMS      float64      `json:"restart_ms"` // from the request until all guests ran
 	FramesInjected uint64       `json:"frames_injected"`
@@ -49,6 +52,7 @@ type Assignment struct {
 func OfRestartReport(m *api.RestartReport) Restart {
 	return Restart{
 		CheckpointID: m.GetCheckpointId(), DryRun: m.GetDryRun(),
+		Level: api.LevelName(m.GetLevel()), LostWorkMS: m.GetLostWorkMs(),
 		RestartMS: millis(m.GetRestartUs()), FramesInjected: m.GetFramesInjected(),
 		Plan: collect(m.GetPlan(), func(a *api.Assignment) Assignment {
 			return Assignment{Guest: a.GetGuest(), Node: a.GetNode(), MemoryBytes: a.GetMemoryBytes(), VCPUs: a.GetVcpus(), Disks: ofDiskReports(a.GetDisks())}
@@ -81,6 +85,12 @@ func (d Restart) WriteTable(w io.Writer) error {
 	}
 	if _, err := fmt.Fprintln(w, head); err != nil {
 		return err
+	}
+	if d.Level == api.LevelTransient || d.LostWorkMS > 0 {
+		lost := time.Duration(d.LostWorkMS) * time.Millisecond
+		if _, err := fmt.Fprintf(w, "level: %s; up to %s of work are lost\n", d.Level, lost); err != nil {
+			return err
+		}
 	}
 	if err := errors.Join(d.writeTimes(w), d.writeNotes(w, "")); err != nil {
 		return err

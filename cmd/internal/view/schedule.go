@@ -15,14 +15,16 @@ type Policy struct {
 	Cluster    string   `json:"cluster"`
 	Checkpoint Schedule `json:"checkpoint"`
 	Recovery   Recovery `json:"recovery"`
+	Tier       *Tier    `json:"tier,omitempty"`
 }
 
 // Schedule says when the coordinator takes checkpoints of a cluster, which it keeps, and what has
 // become of that.
 type Schedule struct {
-	Every      string  `json:"every"`       // never, auto or an interval
-	IntervalMs uint64  `json:"interval_ms"` // also for auto; 0: no checkpoints are taken
-	MTBF       string  `json:"mtbf"`        // mean time between failures, for auto
+	Every      string  `json:"every"`               // never, auto or an interval
+	IntervalMs uint64  `json:"interval_ms"`         // also for auto; 0: no checkpoints are taken
+	Transient  string  `json:"transient,omitempty"` // like Every
+	MTBF       string  `json:"mtbf"`                // mean time between failures, for auto
 	Keep       Keep    `json:"keep"`
 	Last       Instant `json:"last"` // when the newest checkpoint was begun, automatic or not
 	Next       Instant `json:"next"` // when the next one is due; null if the cluster is not running
@@ -43,13 +45,16 @@ type Keep struct {
 
 // OfPolicy converts the policy of a cluster.
 func OfPolicy(m *api.Cluster) Policy {
-	return Policy{Cluster: m.GetName(), Checkpoint: ofSchedule(m.GetSchedule()), Recovery: ofRecovery(m.GetRecovery())}
+	return Policy{
+		Cluster: m.GetName(), Checkpoint: ofSchedule(m.GetSchedule()), Recovery: ofRecovery(m.GetRecovery()),
+		Tier: ofTier(m.GetTier()),
+	}
 }
 
 func ofSchedule(m *api.ScheduleStatus) Schedule {
 	s, keep := m.GetSchedule(), m.GetSchedule().GetKeep()
 	return Schedule{
-		Every: s.GetEvery(), IntervalMs: m.GetIntervalMs(), MTBF: s.GetMtbf(),
+		Every: s.GetEvery(), IntervalMs: m.GetIntervalMs(), MTBF: s.GetMtbf(), Transient: s.GetTransient(),
 		Keep: Keep{Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled()},
 		Last: instant(m.GetLastUnixNs()), Next: instant(m.GetNextUnixNs()), CostMs: m.GetCostMs(),
 		Failures: m.GetFailures(), Reason: m.GetReason(), LostMs: m.GetLostMs(),
@@ -61,6 +66,7 @@ func (p Policy) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("cluster", p.Cluster)
 	p.Checkpoint.add(&f)
+	p.Tier.add(&f)
 	f.Add("keep", p.Checkpoint.Keep.text())
 	p.Recovery.add(&f, p.Cluster)
 	return f.Write(w)

@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/verb"
+	"fermata/cmd/internal/view"
+	"fermata/protocol/api"
+)
+
+func newCheckpointsDrainCommand(o *operator) *cobra.Command {
+	return o.Follows(&cobra.Command{
+		Use:   "drain CLUSTER",
+		Short: "Make the newest transient checkpoint a stable one",
+		Long: `Store the newest transient checkpoint of a cluster in the repository, and wait
+until it is durable. The guests are not paused, and transient checkpoints go on.`,
+		Example:           "  fermata checkpoints drain demo",
+		Args:              verb.Names("CLUSTER"),
+		ValidArgsFunction: o.completeClusters,
+		RunE: func(c *cobra.Command, args []string) error {
+			ctx := c.Context()
+			o.Env.OnInterrupt("the coordinator completes the drain, and the guests keep running")
+			return o.call(ctx, "drain cluster "+args[0], func(conn *remote.Conn) error {
+				event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+					return conn.DrainCheckpoint(ctx, &api.DrainCheckpointRequest{Cluster: args[0]})
+				})
+				if err != nil {
+					return err
+				}
+				if event.GetCheckpoint() == nil {
+					return wrongResult(event)
+				}
+				return o.Print(view.OfCheckpoint(event.GetCheckpoint()))
+			})
+		},
+	})
+}

@@ -1,0 +1,51 @@
+package daemon
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/doctor"
+	"fermata/cmd/internal/render"
+)
+
+// tier checks the directory for transient checkpoints, if there is one.
+func (c *checks) tier(f config.Agent) {
+	t := f.Tier
+	if t.Dir == "" {
+		return
+	}
+	problems := []error{writable(t.Dir)}
+	if info, err := os.Lstat(t.Dir); err == nil && (!info.IsDir() || info.Mode().Perm()&0o022 != 0) {
+		problems = append(problems, problem("name a directory that does not exist yet",
+			"%s is not a directory that only its owner can write to", t.Dir))
+	}
+	st := fileSystemOf(t.Dir)
+	if size := int64(st.Blocks) * st.Bsize >> 20; size > 0 && size < t.SizeMiB {
+		problems = append(problems, problem("lower tier.size_mib",
+			"tier.size_mib is %d, but the file system of %s holds only %d MiB", t.SizeMiB, t.Dir, size))
+	}
+	var machine unix.Sysinfo_t
+	switch {
+	case st.Type == unix.TMPFS_MAGIC && unix.Sysinfo(&machine) == nil:
+		total := int64(machine.Totalram * uint64(machine.Unit) >> 20)
+		if sum := cmp.Or(f.MemoryMiB, total/10*8) + max(f.AgentMiB, f.CaptureMiB) + t.SizeMiB; sum > total {
+			problems = append(problems, warning{problem("lower memory_mib, or else the kernel may kill guests",
+				"guests, agent and tier may take %d MiB, but this machine has %d MiB", sum, total)})
+		}
+	case sameFileSystem(t.Dir, f.Repository.Dir):
+		problems = append(problems, warning{problem("use tmpfs, DAX or a local disk",
+			"%s is on the file system of the repository, and would hang with it", t.Dir)})
+	}
+	found := fmt.Sprintf("%s in %s, failure group %s", render.Bytes(t.SizeMiB<<20), t.Dir, cmp.Or(t.FailureGroup, f.Name))
+	c.add("tier", found, problems...)
+}
+
+func sameFileSystem(a, b string) bool {
+	var x, y syscall.Stat_t
+	return syscall.Stat(doctor.Existing(a), &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
+}
