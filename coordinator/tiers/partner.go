@@ -38,14 +38,18 @@ func (t *Tiers) Partners(
 	if err != nil {
 		return nil, err
 	}
-	names, lonely := tier.Partners(nodesOf(members), nodesOf(spare), c.Tier.Partners)
+	before := c.Tier.Partners
+	if len(c.Tier.Kept) == 0 && c.Tier.Draining.Epoch == 0 { // they hold nothing, so members can form pairs again
+		before = nil
+	}
+	names, lonely := tier.Partners(nodesOf(members), nodesOf(spare), before)
 	if len(lonely) > 0 && !store.IsJobCluster(c.Name) {
 		more, err := t.others(ctx, members[0].GetTier().GetFailureGroup(), len(lonely))
 		if err != nil {
 			return nil, err
 		}
 		spare = append(spare, more...)
-		names, lonely = tier.Partners(nodesOf(members), nodesOf(spare), c.Tier.Partners)
+		names, lonely = tier.Partners(nodesOf(members), nodesOf(spare), before)
 	}
 	if len(lonely) > 0 {
 		return nil, fault.New(fault.Unavailable,

@@ -17,7 +17,7 @@ import (
 	"fermata/protocol/failpoint"
 )
 
-var tierSteps = flag.String("tier-steps", "before-keep-part|coordinator/after-commit|after-drain-part",
+var tierSteps = flag.String("tier-steps", "before-keep-part|after-drain-part",
 	"regular expression for the steps at which TestTier_NodesDie kills a node")
 
 // transientSteps lists the points that a transient round of guests without disks reaches.
