@@ -72,7 +72,11 @@ func watch(t *testing.T, d Daemon, id *identity.Identity, l Listener) string {
 	case err := <-ended:
 		t.Fatal(err)
 	case address := <-at:
-		t.Cleanup(func() { <-ended })
+		t.Cleanup(func() {
+			if err := <-ended; err != nil {
+				t.Log(err)
+			}
+		})
 		return address
 	}
 	return ""
