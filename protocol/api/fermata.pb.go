@@ -568,6 +568,134 @@ func (Outside) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
+type BrowseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Page          string                 `protobuf:"bytes,1,opt,name=page,proto3" json:"page,omitempty"`  // such as "cluster"; empty: the overview
+	Form          []byte                 `protobuf:"bytes,2,opt,name=form,proto3" json:"form,omitempty"`  // the query, or the body of a POST, URL-encoded; at most 8 KiB
+	Post          bool                   `protobuf:"varint,3,opt,name=post,proto3" json:"post,omitempty"` // only such a request changes anything
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrowseRequest) Reset() {
+	*x = BrowseRequest{}
+	mi := &file_fermata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrowseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrowseRequest) ProtoMessage() {}
+
+func (x *BrowseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrowseRequest.ProtoReflect.Descriptor instead.
+func (*BrowseRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *BrowseRequest) GetPage() string {
+	if x != nil {
+		return x.Page
+	}
+	return ""
+}
+
+func (x *BrowseRequest) GetForm() []byte {
+	if x != nil {
+		return x.Form
+	}
+	return nil
+}
+
+func (x *BrowseRequest) GetPost() bool {
+	if x != nil {
+		return x.Post
+	}
+	return false
+}
+
+type BrowseReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Status        uint32                 `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"` // of HTTP
+	ContentType   string                 `protobuf:"bytes,2,opt,name=content_type,json=contentType,proto3" json:"content_type,omitempty"`
+	Body          []byte                 `protobuf:"bytes,3,opt,name=body,proto3" json:"body,omitempty"`
+	Location      string                 `protobuf:"bytes,4,opt,name=location,proto3" json:"location,omitempty"` // of a redirection, relative to the page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrowseReply) Reset() {
+	*x = BrowseReply{}
+	mi := &file_fermata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrowseReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrowseReply) ProtoMessage() {}
+
+func (x *BrowseReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrowseReply.ProtoReflect.Descriptor instead.
+func (*BrowseReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *BrowseReply) GetStatus() uint32 {
+	if x != nil {
+		return x.Status
+	}
+	return 0
+}
+
+func (x *BrowseReply) GetContentType() string {
+	if x != nil {
+		return x.ContentType
+	}
+	return ""
+}
+
+func (x *BrowseReply) GetBody() []byte {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *BrowseReply) GetLocation() string {
+	if x != nil {
+		return x.Location
+	}
+	return ""
+}
+
 // Job is one attempt of a batch job: the time from its launch until it ends or is requeued.
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -580,7 +708,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +720,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +733,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{0}
+	return file_fermata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Job) GetUid() uint32 {
@@ -646,7 +774,7 @@ type BeginAttemptRequest struct {
 
 func (x *BeginAttemptRequest) Reset() {
 	*x = BeginAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +786,7 @@ func (x *BeginAttemptRequest) String() string {
 func (*BeginAttemptRequest) ProtoMessage() {}
 
 func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +799,7 @@ func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginAttemptRequest.ProtoReflect.Descriptor instead.
 func (*BeginAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *BeginAttemptRequest) GetKey() string {
@@ -732,7 +860,7 @@ type EndAttemptRequest struct {
 
 func (x *EndAttemptRequest) Reset() {
 	*x = EndAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +872,7 @@ func (x *EndAttemptRequest) String() string {
 func (*EndAttemptRequest) ProtoMessage() {}
 
 func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +885,7 @@ func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptRequest.ProtoReflect.Descriptor instead.
 func (*EndAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EndAttemptRequest) GetFinished() bool {
@@ -775,7 +903,7 @@ type EndAttemptReply struct {
 
 func (x *EndAttemptReply) Reset() {
 	*x = EndAttemptReply{}
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -787,7 +915,7 @@ func (x *EndAttemptReply) String() string {
 func (*EndAttemptReply) ProtoMessage() {}
 
 func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -800,7 +928,7 @@ func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
 func (*EndAttemptReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{5}
 }
 
 type EndJobRequest struct {
@@ -814,7 +942,7 @@ type EndJobRequest struct {
 
 func (x *EndJobRequest) Reset() {
 	*x = EndJobRequest{}
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -826,7 +954,7 @@ func (x *EndJobRequest) String() string {
 func (*EndJobRequest) ProtoMessage() {}
 
 func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -839,7 +967,7 @@ func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobRequest.ProtoReflect.Descriptor instead.
 func (*EndJobRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndJobRequest) GetJob() *Job {
@@ -872,7 +1000,7 @@ type EndJobReply struct {
 
 func (x *EndJobReply) Reset() {
 	*x = EndJobReply{}
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +1012,7 @@ func (x *EndJobReply) String() string {
 func (*EndJobReply) ProtoMessage() {}
 
 func (x *EndJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1025,7 @@ func (x *EndJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobReply.ProtoReflect.Descriptor instead.
 func (*EndJobReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EndJobReply) GetCluster() string {
@@ -916,7 +1044,7 @@ type CreateClusterRequest struct {
 
 func (x *CreateClusterRequest) Reset() {
 	*x = CreateClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1056,7 @@ func (x *CreateClusterRequest) String() string {
 func (*CreateClusterRequest) ProtoMessage() {}
 
 func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1069,7 @@ func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateClusterRequest.ProtoReflect.Descriptor instead.
 func (*CreateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CreateClusterRequest) GetSpecYaml() []byte {
@@ -959,7 +1087,7 @@ type ListClustersRequest struct {
 
 func (x *ListClustersRequest) Reset() {
 	*x = ListClustersRequest{}
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1099,7 @@ func (x *ListClustersRequest) String() string {
 func (*ListClustersRequest) ProtoMessage() {}
 
 func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1112,7 @@ func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersRequest.ProtoReflect.Descriptor instead.
 func (*ListClustersRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 type ListClustersReply struct {
@@ -996,7 +1124,7 @@ type ListClustersReply struct {
 
 func (x *ListClustersReply) Reset() {
 	*x = ListClustersReply{}
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1008,7 +1136,7 @@ func (x *ListClustersReply) String() string {
 func (*ListClustersReply) ProtoMessage() {}
 
 func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1021,7 +1149,7 @@ func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersReply.ProtoReflect.Descriptor instead.
 func (*ListClustersReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListClustersReply) GetClusters() []*Cluster {
@@ -1040,7 +1168,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1180,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1193,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{9}
+	return file_fermata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -1091,7 +1219,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1103,7 +1231,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1116,7 +1244,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{10}
+	return file_fermata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -1163,7 +1291,7 @@ type MemoryArrival struct {
 
 func (x *MemoryArrival) Reset() {
 	*x = MemoryArrival{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1303,7 @@ func (x *MemoryArrival) String() string {
 func (*MemoryArrival) ProtoMessage() {}
 
 func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1316,7 @@ func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
 func (*MemoryArrival) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *MemoryArrival) GetMissingBytes() uint64 {
@@ -1254,7 +1382,7 @@ type GuestLoad struct {
 
 func (x *GuestLoad) Reset() {
 	*x = GuestLoad{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1394,7 @@ func (x *GuestLoad) String() string {
 func (*GuestLoad) ProtoMessage() {}
 
 func (x *GuestLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1407,7 @@ func (x *GuestLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
 func (*GuestLoad) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GuestLoad) GetGuest() string {
@@ -1328,7 +1456,7 @@ type StepTime struct {
 
 func (x *StepTime) Reset() {
 	*x = StepTime{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1468,7 @@ func (x *StepTime) String() string {
 func (*StepTime) ProtoMessage() {}
 
 func (x *StepTime) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1481,7 @@ func (x *StepTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
 func (*StepTime) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StepTime) GetStep() string {
@@ -1380,7 +1508,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1392,7 +1520,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1405,7 +1533,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -1431,7 +1559,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1571,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1584,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -1474,7 +1602,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1486,7 +1614,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1499,7 +1627,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 type SetScheduleRequest struct {
@@ -1512,7 +1640,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1524,7 +1652,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1537,7 +1665,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -1568,7 +1696,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1708,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1721,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -1638,7 +1766,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1778,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1791,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -1719,7 +1847,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1731,7 +1859,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1744,7 +1872,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -1820,7 +1948,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1960,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +1973,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -1878,7 +2006,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2018,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2031,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -1964,7 +2092,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2104,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2117,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -2074,7 +2202,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2214,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2227,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -2181,7 +2309,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2321,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2334,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -2224,7 +2352,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2364,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2377,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 type ListCheckpointsRequest struct {
@@ -2261,7 +2389,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2273,7 +2401,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2286,7 +2414,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -2305,7 +2433,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2445,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2458,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -2349,7 +2477,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2489,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2502,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -2393,7 +2521,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2533,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2546,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -2437,7 +2565,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2577,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2590,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -2481,7 +2609,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2621,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2634,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -2535,7 +2663,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2675,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2688,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -2658,7 +2786,7 @@ type BranchRequest struct {
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2798,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2811,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -2757,7 +2885,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2897,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2910,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 type ListNodesReply struct {
@@ -2794,7 +2922,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2934,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2947,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -2838,7 +2966,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2978,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +2991,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -2884,7 +3012,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2896,7 +3024,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2909,7 +3037,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -2943,7 +3071,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3083,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3096,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -2995,7 +3123,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3007,7 +3135,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3020,7 +3148,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -3048,7 +3176,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3060,7 +3188,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3073,7 +3201,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -3106,7 +3234,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3246,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3259,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -3149,7 +3277,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3161,7 +3289,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3174,7 +3302,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 type ReadHistoryRequest struct {
@@ -3189,7 +3317,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3201,7 +3329,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3214,7 +3342,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -3255,7 +3383,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3267,7 +3395,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3408,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -3314,7 +3442,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3454,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3467,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -3418,7 +3546,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3430,7 +3558,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3443,7 +3571,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Operation) GetId() string {
@@ -3533,7 +3661,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3545,7 +3673,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3558,7 +3686,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3584,7 +3712,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3724,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3737,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3629,7 +3757,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3641,7 +3769,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3654,7 +3782,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -3680,7 +3808,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3820,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3833,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -3721,13 +3849,14 @@ type ConsoleRequest struct {
 	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
 	Offset        uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"` // bytes to skip from the beginning
 	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"` // keep streaming new output
+	Tail          uint32                 `protobuf:"varint,5,opt,name=tail,proto3" json:"tail,omitempty"`     // begin at most so many bytes before the end; 0: no limit. Older agents ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3868,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3881,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -3783,6 +3912,13 @@ func (x *ConsoleRequest) GetFollow() bool {
 	return false
 }
 
+func (x *ConsoleRequest) GetTail() uint32 {
+	if x != nil {
+		return x.Tail
+	}
+	return 0
+}
+
 type ConsoleChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`      // at most 64 KiB
@@ -3793,7 +3929,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3805,7 +3941,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3818,7 +3954,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3845,7 +3981,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3857,7 +3993,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3870,7 +4006,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -3896,7 +4032,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3908,7 +4044,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3921,7 +4057,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -3943,7 +4079,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3955,7 +4091,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3968,7 +4104,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -4000,7 +4136,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4012,7 +4148,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4025,7 +4161,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4082,7 +4218,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4094,7 +4230,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4243,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -4167,7 +4303,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4315,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4328,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Fault) GetKind() string {
@@ -4374,7 +4510,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4522,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4535,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Link) GetFrom() string {
@@ -4435,7 +4571,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4583,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4596,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Injection) GetId() string {
@@ -4545,7 +4681,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4557,7 +4693,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4570,7 +4706,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -4610,7 +4746,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4622,7 +4758,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4635,7 +4771,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -4655,7 +4791,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4667,7 +4803,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4680,7 +4816,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -4707,7 +4843,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4719,7 +4855,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4732,7 +4868,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -4759,7 +4895,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4907,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4920,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -4812,7 +4948,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +4960,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +4973,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -4876,7 +5012,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4888,7 +5024,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4901,7 +5037,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -4978,7 +5114,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4990,7 +5126,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5003,7 +5139,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Event) GetStep() string {
@@ -5158,7 +5294,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5170,7 +5306,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5183,7 +5319,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Cluster) GetName() string {
@@ -5316,7 +5452,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5328,7 +5464,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5341,7 +5477,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -5484,7 +5620,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5496,7 +5632,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5509,7 +5645,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NICStatus) GetName() string {
@@ -5643,13 +5779,15 @@ type Checkpoint struct {
 	EstimateUs    uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
 	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // problems that did not abort the checkpoint
 	Level         string   `protobuf:"bytes,27,opt,name=level,proto3" json:"level,omitempty"`                              // "transient" if it is only in the tiers of nodes; empty: it is stable, in the repository
+	Since         uint64   `protobuf:"varint,40,opt,name=since,proto3" json:"since,omitempty"`                             // epoch in which the incarnation began of which it was taken; 0: unknown
+	Origin        string   `protobuf:"bytes,41,opt,name=origin,proto3" json:"origin,omitempty"`                            // ID of the checkpoint from which that was restarted or branched; empty: it was booted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5661,7 +5799,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5674,7 +5812,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -5866,6 +6004,20 @@ func (x *Checkpoint) GetLevel() string {
 	return ""
 }
 
+func (x *Checkpoint) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Checkpoint) GetOrigin() string {
+	if x != nil {
+		return x.Origin
+	}
+	return ""
+}
+
 // GuestReport describes how one guest was captured in a checkpoint.
 type GuestReport struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -5937,7 +6089,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5949,7 +6101,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5962,7 +6114,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestReport) GetName() string {
@@ -6281,7 +6433,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6293,7 +6445,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6306,7 +6458,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DiskReport) GetName() string {
@@ -6380,7 +6532,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6544,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6557,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -6540,7 +6692,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6704,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6717,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -6619,7 +6771,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +6783,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +6796,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -6700,7 +6852,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6712,7 +6864,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6725,7 +6877,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Damage) GetObject() string {
@@ -6786,7 +6938,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6950,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6963,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -7016,7 +7168,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7180,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7193,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -7086,7 +7238,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7098,7 +7250,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7111,7 +7263,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Processor) GetAccel() string {
@@ -7161,7 +7313,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7325,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7338,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -7223,7 +7375,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7235,7 +7387,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7248,7 +7400,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -7295,7 +7447,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7307,7 +7459,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7320,7 +7472,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -7384,7 +7536,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7396,7 +7548,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7409,7 +7561,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -7445,7 +7597,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7609,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7622,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -7510,7 +7662,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7522,7 +7674,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7535,7 +7687,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -7606,7 +7758,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7770,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7783,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -7664,7 +7816,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7676,7 +7828,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7689,7 +7841,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -7733,7 +7885,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7745,7 +7897,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7758,7 +7910,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -7796,7 +7948,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7808,7 +7960,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7821,7 +7973,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -7846,7 +7998,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8010,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +8023,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 type BeginFaultRequest struct {
@@ -7893,7 +8045,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7905,7 +8057,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7918,7 +8070,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -7996,7 +8148,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8008,7 +8160,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8021,7 +8173,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -8059,7 +8211,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8223,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8236,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FaultState) GetId() string {
@@ -8133,7 +8285,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8145,7 +8297,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8158,7 +8310,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8191,7 +8343,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8203,7 +8355,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8216,7 +8368,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8266,7 +8418,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8278,7 +8430,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8291,7 +8443,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -8496,7 +8648,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8660,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8673,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -8565,7 +8717,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8729,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8742,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -8633,7 +8785,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8797,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8658,7 +8810,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *User) GetUid() uint32 {
@@ -8696,7 +8848,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8708,7 +8860,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8721,7 +8873,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -8770,7 +8922,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8782,7 +8934,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8795,7 +8947,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -8847,7 +8999,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +9011,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8872,7 +9024,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -8981,7 +9133,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8993,7 +9145,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9006,7 +9158,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *NICSpec) GetName() string {
@@ -9058,7 +9210,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9070,7 +9222,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9083,7 +9235,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Peer) GetNode() string {
@@ -9118,7 +9270,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9130,7 +9282,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9143,7 +9295,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9190,7 +9342,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9202,7 +9354,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9215,7 +9367,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -9345,7 +9497,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9357,7 +9509,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9370,7 +9522,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -9405,7 +9557,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9417,7 +9569,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9430,7 +9582,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -9474,7 +9626,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9486,7 +9638,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9499,7 +9651,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -9585,7 +9737,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9597,7 +9749,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9610,7 +9762,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -9644,7 +9796,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9656,7 +9808,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9669,7 +9821,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -9695,7 +9847,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +9859,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9720,7 +9872,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -9740,7 +9892,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9752,7 +9904,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9765,7 +9917,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -9791,7 +9943,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9803,7 +9955,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9816,7 +9968,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -9836,7 +9988,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9848,7 +10000,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9861,7 +10013,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -9886,7 +10038,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9898,7 +10050,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9911,7 +10063,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -9926,7 +10078,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9938,7 +10090,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9951,7 +10103,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -10002,7 +10154,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10014,7 +10166,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10027,7 +10179,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10139,7 +10291,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10151,7 +10303,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10164,7 +10316,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10201,7 +10353,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10213,7 +10365,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10226,7 +10378,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10258,7 +10410,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10270,7 +10422,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10283,7 +10435,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 type PersistRoundRequest struct {
@@ -10295,7 +10447,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10307,7 +10459,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10320,7 +10472,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -10341,7 +10493,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10353,7 +10505,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10366,7 +10518,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -10408,7 +10560,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10420,7 +10572,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10433,7 +10585,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -10523,7 +10675,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10687,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10700,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -10628,7 +10780,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10640,7 +10792,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10653,7 +10805,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -10706,7 +10858,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10718,7 +10870,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10731,7 +10883,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -10786,7 +10938,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10798,7 +10950,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10811,7 +10963,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -10836,7 +10988,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10848,7 +11000,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10861,7 +11013,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 type DrainCheckpointRequest struct {
@@ -10873,7 +11025,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10885,7 +11037,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10898,7 +11050,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -10926,7 +11078,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10938,7 +11090,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10951,7 +11103,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -11032,7 +11184,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11044,7 +11196,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11057,7 +11209,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -11114,7 +11266,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11126,7 +11278,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11139,7 +11291,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -11177,7 +11329,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11189,7 +11341,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11202,7 +11354,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -11252,7 +11404,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11264,7 +11416,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11277,7 +11429,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -11311,7 +11463,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11323,7 +11475,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11336,7 +11488,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -11366,7 +11518,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11378,7 +11530,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11391,7 +11543,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -11433,7 +11585,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11445,7 +11597,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11458,7 +11610,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -11491,7 +11643,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11503,7 +11655,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11516,7 +11668,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -11536,7 +11688,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11548,7 +11700,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11561,7 +11713,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -11589,7 +11741,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11601,7 +11753,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11614,7 +11766,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -11640,7 +11792,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11652,7 +11804,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11665,7 +11817,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -11685,7 +11837,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11697,7 +11849,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11710,7 +11862,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -11735,7 +11887,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11747,7 +11899,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11760,7 +11912,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 type KeepPartRequest struct {
@@ -11774,7 +11926,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11786,7 +11938,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11799,7 +11951,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -11834,7 +11986,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11846,7 +11998,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11859,7 +12011,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -11886,7 +12038,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11898,7 +12050,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11911,7 +12063,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -11933,7 +12085,16 @@ var File_fermata_proto protoreflect.FileDescriptor
 const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"\rfermata.proto\x12\n" +
-	"fermata.v1\"A\n" +
+	"fermata.v1\"K\n" +
+	"\rBrowseRequest\x12\x12\n" +
+	"\x04page\x18\x01 \x01(\tR\x04page\x12\x12\n" +
+	"\x04form\x18\x02 \x01(\fR\x04form\x12\x12\n" +
+	"\x04post\x18\x03 \x01(\bR\x04post\"x\n" +
+	"\vBrowseReply\x12\x16\n" +
+	"\x06status\x18\x01 \x01(\rR\x06status\x12!\n" +
+	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12\x12\n" +
+	"\x04body\x18\x03 \x01(\fR\x04body\x12\x1a\n" +
+	"\blocation\x18\x04 \x01(\tR\blocation\"A\n" +
 	"\x03Job\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
@@ -12171,12 +12332,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\bR\x04wait\"(\n" +
 	"\x16CancelOperationRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"p\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x84\x01\n" +
 	"\x0eConsoleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
-	"\x06follow\x18\x04 \x01(\bR\x06follow\":\n" +
+	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x12\n" +
+	"\x04tail\x18\x05 \x01(\rR\x04tail\":\n" +
 	"\fConsoleChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\"C\n" +
@@ -12348,7 +12510,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe6\x06\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x94\a\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -12385,7 +12547,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\vestimate_us\x18\x19 \x01(\x04R\n" +
 	"estimateUs\x12\x1a\n" +
 	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x12\x14\n" +
-	"\x05level\x18\x1b \x01(\tR\x05level\"\xab\v\n" +
+	"\x05level\x18\x1b \x01(\tR\x05level\x12\x14\n" +
+	"\x05since\x18( \x01(\x04R\x05since\x12\x16\n" +
+	"\x06origin\x18) \x01(\tR\x06origin\"\xab\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -12996,7 +13160,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
 	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x03\x12!\n" +
-	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\x82\x15\n" +
+	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xc0\x15\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -13039,7 +13203,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\fBeginAttempt\x12\x1f.fermata.v1.BeginAttemptRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
-	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply2N\n" +
+	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply\x12<\n" +
+	"\x06Browse\x12\x19.fermata.v1.BrowseRequest\x1a\x17.fermata.v1.BrowseReply2N\n" +
 	"\bRegistry\x12B\n" +
 	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xb6\t\n" +
 	"\x04Node\x12=\n" +
@@ -13086,7 +13251,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 158)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13098,432 +13263,436 @@ var file_fermata_proto_goTypes = []any{
 	(GuestState)(0),                 // 7: fermata.v1.GuestState
 	(GuestEnding)(0),                // 8: fermata.v1.GuestEnding
 	(Outside)(0),                    // 9: fermata.v1.Outside
-	(*Job)(nil),                     // 10: fermata.v1.Job
-	(*BeginAttemptRequest)(nil),     // 11: fermata.v1.BeginAttemptRequest
-	(*EndAttemptRequest)(nil),       // 12: fermata.v1.EndAttemptRequest
-	(*EndAttemptReply)(nil),         // 13: fermata.v1.EndAttemptReply
-	(*EndJobRequest)(nil),           // 14: fermata.v1.EndJobRequest
-	(*EndJobReply)(nil),             // 15: fermata.v1.EndJobReply
-	(*CreateClusterRequest)(nil),    // 16: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 17: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 18: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 19: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 20: fermata.v1.StartClusterRequest
-	(*MemoryArrival)(nil),           // 21: fermata.v1.MemoryArrival
-	(*GuestLoad)(nil),               // 22: fermata.v1.GuestLoad
-	(*StepTime)(nil),                // 23: fermata.v1.StepTime
-	(*StopClusterRequest)(nil),      // 24: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 25: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 26: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 27: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 28: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 29: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 30: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 31: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 32: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 33: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 34: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 35: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 36: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 37: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 38: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 39: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 40: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 41: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 42: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 43: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 44: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 45: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 46: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 47: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 48: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 49: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 50: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 51: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 52: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 53: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 54: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 55: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 56: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 57: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 58: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 59: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 60: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 61: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 62: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 63: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 64: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 65: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 66: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 67: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 68: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 69: fermata.v1.Fault
-	(*Link)(nil),                    // 70: fermata.v1.Link
-	(*Injection)(nil),               // 71: fermata.v1.Injection
-	(*InjectRequest)(nil),           // 72: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 73: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 74: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 75: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 76: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 77: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 78: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 79: fermata.v1.Event
-	(*Cluster)(nil),                 // 80: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 81: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 82: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 83: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 84: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 85: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 86: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 87: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 88: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 89: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 90: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 91: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 92: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 93: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 94: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 95: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 96: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 97: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 98: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 99: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 100: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 101: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 102: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 103: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 104: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 105: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 106: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 107: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 108: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 109: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 110: fermata.v1.CloudInit
-	(*Topology)(nil),                // 111: fermata.v1.Topology
-	(*User)(nil),                    // 112: fermata.v1.User
-	(*GuestHooks)(nil),              // 113: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 114: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 115: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 116: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 117: fermata.v1.Peer
-	(*PeerCard)(nil),                // 118: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 119: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 120: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 121: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 122: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 123: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 124: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 125: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 126: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 127: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 128: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 129: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 130: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 131: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 132: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 133: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 134: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 135: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 136: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 137: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 138: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 139: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 140: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 141: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 142: fermata.v1.FinishRoundReply
-	(*DrainCheckpointRequest)(nil),  // 143: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 144: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 145: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 146: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 147: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 148: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 149: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 150: fermata.v1.TierPart
-	(*TierPack)(nil),                // 151: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 152: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 153: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 154: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 155: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 156: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 157: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 158: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 159: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 160: fermata.v1.PackChunk
-	nil,                             // 161: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 162: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 163: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 164: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 165: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 166: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 167: fermata.v1.NodeTier.NewestEntry
+	(*BrowseRequest)(nil),           // 10: fermata.v1.BrowseRequest
+	(*BrowseReply)(nil),             // 11: fermata.v1.BrowseReply
+	(*Job)(nil),                     // 12: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 13: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 14: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 15: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 16: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 17: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 18: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 19: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 20: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 21: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 22: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 23: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 24: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 25: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 26: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 27: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 28: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 29: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 30: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 31: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 32: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 33: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 34: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 35: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 36: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 37: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 38: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 39: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 40: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 41: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 42: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 43: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 44: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 45: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 46: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 47: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 48: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 49: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 50: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 51: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 52: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 53: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 54: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 55: fermata.v1.ForgetNodeReply
+	(*ReadHistoryRequest)(nil),      // 56: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 57: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 58: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 59: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 60: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 61: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 62: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 63: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 64: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 65: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 66: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 67: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 68: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 69: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 70: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 71: fermata.v1.Fault
+	(*Link)(nil),                    // 72: fermata.v1.Link
+	(*Injection)(nil),               // 73: fermata.v1.Injection
+	(*InjectRequest)(nil),           // 74: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 75: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 76: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 77: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 78: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 79: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 80: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 81: fermata.v1.Event
+	(*Cluster)(nil),                 // 82: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 83: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 84: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 85: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 86: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 87: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 88: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 89: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 90: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 91: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 92: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 93: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 94: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 95: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 96: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 97: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 98: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 99: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 100: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 101: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 102: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 103: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 104: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 105: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 106: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 107: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 108: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 109: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 110: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 111: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 112: fermata.v1.CloudInit
+	(*Topology)(nil),                // 113: fermata.v1.Topology
+	(*User)(nil),                    // 114: fermata.v1.User
+	(*GuestHooks)(nil),              // 115: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 116: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 117: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 118: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 119: fermata.v1.Peer
+	(*PeerCard)(nil),                // 120: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 121: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 122: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 123: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 124: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 125: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 126: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 127: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 128: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 129: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 130: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 131: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 132: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 133: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 134: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 135: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 136: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 137: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 138: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 139: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 140: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 141: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 142: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 143: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 144: fermata.v1.FinishRoundReply
+	(*DrainCheckpointRequest)(nil),  // 145: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 146: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 147: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 148: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 149: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 150: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 151: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 152: fermata.v1.TierPart
+	(*TierPack)(nil),                // 153: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 154: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 155: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 156: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 157: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 158: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 159: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 160: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 161: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 162: fermata.v1.PackChunk
+	nil,                             // 163: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 164: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 165: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 166: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 167: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 168: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 169: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	10,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	80,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	161, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	82,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	163, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	21,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
-	28,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	29,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	28,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	32,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	32,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	31,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	30,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	34,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	34,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
 	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	83,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	162, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	85,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	164, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	163, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	165, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	90,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	51,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	56,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	57,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	92,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	58,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	59,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	57,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	67,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	114, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	69,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	70,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	69,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	71,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	78,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	80,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	83,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	86,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	88,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	50,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	59,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	69,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	116, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	71,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	72,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	71,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	73,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	80,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	82,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	85,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	88,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	90,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	52,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	81,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	98,  // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	81,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	30,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	83,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	100, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	83,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	32,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	33,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	10,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	144, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	146, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
 	7,   // 47: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	82,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	84,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	21,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	164, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	84,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	166, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	86,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	3,   // 53: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	85,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	87,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	23,  // 56: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	22,  // 57: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	85,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	89,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	81,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	98,  // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	91,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	10,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	165, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	145, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	92,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	93,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	87,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	89,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 56: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 57: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	87,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	91,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	83,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	100, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	93,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	167, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	147, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	94,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	95,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
 	9,   // 68: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
 	9,   // 69: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	96,  // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	97,  // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	94,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	90,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	102, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	101, // 75: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	101, // 76: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	146, // 77: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	102, // 78: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	102, // 79: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	69,  // 80: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	70,  // 81: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	105, // 82: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	71,  // 83: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	71,  // 84: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	102, // 85: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	106, // 86: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	115, // 87: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	116, // 88: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	114, // 89: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	113, // 90: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	10,  // 91: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	112, // 92: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	111, // 93: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	110, // 94: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	140, // 95: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	118, // 96: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	102, // 97: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	109, // 98: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	117, // 99: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	138, // 100: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	94,  // 101: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	95,  // 102: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	98,  // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	99,  // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	96,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	92,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	104, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	103, // 75: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	103, // 76: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	148, // 77: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	104, // 78: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	104, // 79: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	71,  // 80: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	72,  // 81: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	107, // 82: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	73,  // 83: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	73,  // 84: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	104, // 85: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	108, // 86: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	117, // 87: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	118, // 88: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	116, // 89: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	115, // 90: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 91: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	114, // 92: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	113, // 93: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	112, // 94: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	142, // 95: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	120, // 96: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	104, // 97: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	111, // 98: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	119, // 99: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	140, // 100: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	96,  // 101: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	97,  // 102: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
 	0,   // 103: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
 	2,   // 104: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
 	1,   // 105: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	119, // 106: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	123, // 107: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	22,  // 108: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	102, // 109: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	102, // 110: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	81,  // 111: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	102, // 112: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	102, // 113: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	130, // 114: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	121, // 106: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	125, // 107: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 108: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	104, // 109: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	104, // 110: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 111: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	104, // 112: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	104, // 113: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	132, // 114: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
 	4,   // 115: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 116: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	147, // 117: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	130, // 118: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	130, // 119: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	137, // 120: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	138, // 121: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	84,  // 122: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	140, // 123: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	114, // 124: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	139, // 125: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	123, // 126: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	130, // 127: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	166, // 128: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	167, // 129: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	146, // 130: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	149, // 131: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	148, // 132: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	151, // 133: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	153, // 134: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	150, // 135: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	137, // 136: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	150, // 137: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	149, // 138: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	154, // 139: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	154, // 140: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	150, // 141: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	146, // 142: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	160, // 143: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	16,  // 144: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	17,  // 145: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	19,  // 146: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	20,  // 147: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	24,  // 148: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	25,  // 149: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	27,  // 150: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	31,  // 151: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	34,  // 152: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	34,  // 153: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	35,  // 154: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	37,  // 155: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	39,  // 156: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	40,  // 157: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	41,  // 158: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	143, // 159: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	43,  // 160: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	44,  // 161: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	45,  // 162: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	47,  // 163: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	48,  // 164: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	49,  // 165: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	52,  // 166: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	54,  // 167: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	58,  // 168: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	60,  // 169: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	61,  // 170: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	62,  // 171: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	64,  // 172: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 173: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	66,  // 174: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	72,  // 175: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	73,  // 176: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	74,  // 177: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	11,  // 178: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	12,  // 179: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	14,  // 180: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	99,  // 181: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	103, // 182: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	120, // 183: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	119, // 184: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	124, // 185: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	126, // 186: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	128, // 187: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	62,  // 188: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	64,  // 189: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	76,  // 190: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	66,  // 191: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	104, // 192: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	107, // 193: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	131, // 194: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	133, // 195: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	135, // 196: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	141, // 197: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	148, // 198: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	155, // 199: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	156, // 200: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	146, // 201: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	158, // 202: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	151, // 203: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	80,  // 204: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	18,  // 205: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	80,  // 206: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	79,  // 207: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	79,  // 208: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	26,  // 209: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	80,  // 210: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	80,  // 211: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	79,  // 212: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	57,  // 213: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	36,  // 214: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	38,  // 215: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	83,  // 216: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	79,  // 217: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	42,  // 218: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	79,  // 219: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	79,  // 220: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	79,  // 221: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	46,  // 222: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	90,  // 223: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	90,  // 224: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	79,  // 225: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	53,  // 226: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	55,  // 227: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	59,  // 228: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	57,  // 229: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	57,  // 230: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	63,  // 231: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	65,  // 232: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	77,  // 233: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	68,  // 234: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	71,  // 235: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	75,  // 236: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	75,  // 237: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	79,  // 238: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	13,  // 239: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	15,  // 240: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	100, // 241: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	90,  // 242: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	121, // 243: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	122, // 244: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	125, // 245: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	127, // 246: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	129, // 247: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	63,  // 248: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	65,  // 249: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	77,  // 250: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	68,  // 251: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	106, // 252: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	108, // 253: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	132, // 254: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	134, // 255: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	136, // 256: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	142, // 257: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	152, // 258: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	136, // 259: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	136, // 260: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	157, // 261: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	159, // 262: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	160, // 263: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	204, // [204:264] is the sub-list for method output_type
-	144, // [144:204] is the sub-list for method input_type
+	149, // 117: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	132, // 118: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	132, // 119: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	139, // 120: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	140, // 121: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	86,  // 122: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	142, // 123: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	116, // 124: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	141, // 125: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	125, // 126: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	132, // 127: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	168, // 128: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	169, // 129: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	148, // 130: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	151, // 131: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	150, // 132: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	153, // 133: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	155, // 134: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	152, // 135: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	139, // 136: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	152, // 137: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	151, // 138: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	156, // 139: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	156, // 140: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	152, // 141: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	148, // 142: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	162, // 143: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 144: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 145: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 146: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 147: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 148: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 149: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 150: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 151: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 152: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 153: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 154: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 155: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 156: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 157: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 158: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	145, // 159: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 160: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 161: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 162: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 163: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 164: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 165: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 166: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 167: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	60,  // 168: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	62,  // 169: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	63,  // 170: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	64,  // 171: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	66,  // 172: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 173: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	68,  // 174: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	74,  // 175: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	75,  // 176: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	76,  // 177: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 178: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 179: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 180: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 181: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	101, // 182: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	105, // 183: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	122, // 184: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	121, // 185: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	126, // 186: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	128, // 187: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	130, // 188: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	64,  // 189: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	66,  // 190: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	78,  // 191: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	68,  // 192: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	106, // 193: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	109, // 194: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	133, // 195: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	135, // 196: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	137, // 197: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	143, // 198: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	150, // 199: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	157, // 200: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	158, // 201: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	148, // 202: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	160, // 203: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	153, // 204: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	82,  // 205: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 206: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	82,  // 207: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	81,  // 208: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	81,  // 209: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 210: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	82,  // 211: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	82,  // 212: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	81,  // 213: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	59,  // 214: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 215: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 216: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	85,  // 217: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	81,  // 218: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 219: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	81,  // 220: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	81,  // 221: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	81,  // 222: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 223: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	92,  // 224: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	92,  // 225: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	81,  // 226: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 227: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 228: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	61,  // 229: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	59,  // 230: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	59,  // 231: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	65,  // 232: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	67,  // 233: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	79,  // 234: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	70,  // 235: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	73,  // 236: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	77,  // 237: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	77,  // 238: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	81,  // 239: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 240: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 241: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 242: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	102, // 243: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	92,  // 244: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	123, // 245: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	124, // 246: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	127, // 247: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	129, // 248: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	131, // 249: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	65,  // 250: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	67,  // 251: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	79,  // 252: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	70,  // 253: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	108, // 254: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	110, // 255: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	134, // 256: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	136, // 257: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	138, // 258: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	144, // 259: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	154, // 260: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	138, // 261: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	138, // 262: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	159, // 263: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	161, // 264: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	162, // 265: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	205, // [205:266] is the sub-list for method output_type
+	144, // [144:205] is the sub-list for method input_type
 	144, // [144:144] is the sub-list for extension type_name
 	144, // [144:144] is the sub-list for extension extendee
 	0,   // [0:144] is the sub-list for field type_name
@@ -13534,8 +13703,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[24].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[69].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[26].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[71].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -13548,7 +13717,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   158,
+			NumMessages:   160,
 			NumExtensions: 0,
 			NumServices:   5,
 		},

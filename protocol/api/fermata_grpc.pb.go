@@ -63,6 +63,7 @@ const (
 	Operator_BeginAttempt_FullMethodName     = "/fermata.v1.Operator/BeginAttempt"
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
 	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
+	Operator_Browse_FullMethodName           = "/fermata.v1.Operator/Browse"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -148,6 +149,9 @@ type OperatorClient interface {
 	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
 	// EndJob fails with class not-found if the job has no cluster.
 	EndJob(ctx context.Context, in *EndJobRequest, opts ...grpc.CallOption) (*EndJobReply, error)
+	// Browse answers one request of a browser for the web page. The page shows and does only what the caller could
+	// get with the other calls.
+	Browse(ctx context.Context, in *BrowseRequest, opts ...grpc.CallOption) (*BrowseReply, error)
 }
 
 type operatorClient struct {
@@ -639,6 +643,16 @@ func (c *operatorClient) EndJob(ctx context.Context, in *EndJobRequest, opts ...
 	return out, nil
 }
 
+func (c *operatorClient) Browse(ctx context.Context, in *BrowseRequest, opts ...grpc.CallOption) (*BrowseReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BrowseReply)
+	err := c.cc.Invoke(ctx, Operator_Browse_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -722,6 +736,9 @@ type OperatorServer interface {
 	// EndJob tells the coordinator that a job has left its nodes. Its guests are ended in the background.
 	// EndJob fails with class not-found if the job has no cluster.
 	EndJob(context.Context, *EndJobRequest) (*EndJobReply, error)
+	// Browse answers one request of a browser for the web page. The page shows and does only what the caller could
+	// get with the other calls.
+	Browse(context.Context, *BrowseRequest) (*BrowseReply, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -842,6 +859,9 @@ func (UnimplementedOperatorServer) EndAttempt(context.Context, *EndAttemptReques
 }
 func (UnimplementedOperatorServer) EndJob(context.Context, *EndJobRequest) (*EndJobReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method EndJob not implemented")
+}
+func (UnimplementedOperatorServer) Browse(context.Context, *BrowseRequest) (*BrowseReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Browse not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -1435,6 +1455,24 @@ func _Operator_EndJob_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_Browse_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BrowseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).Browse(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_Browse_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).Browse(ctx, req.(*BrowseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1537,6 +1575,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "EndJob",
 			Handler:    _Operator_EndJob_Handler,
+		},
+		{
+			MethodName: "Browse",
+			Handler:    _Operator_Browse_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
