@@ -85,11 +85,15 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 		}
 	}
 	live := r.liveGuests(ctx, infos, wanted)
+	caller, _ := identity.PeerFromContext(ctx) // without a certificate, it is no viewer
 	all := make([]*api.Cluster, 0, len(recs))
 	for _, rec := range recs {
 		out := &api.Cluster{
 			Name: rec.Name, State: rec.State, Epoch: rec.Epoch, SpecYaml: rec.Spec,
 			Reason: rec.Reason, CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
+		}
+		if caller.Role == identity.Viewer { // user_data, command lines and hooks may contain secrets
+			out.SpecYaml = []byte("# A viewer may not read the specification.\n")
 		}
 		if out.Job = rec.Job.API(); !rec.Job.Ended.IsZero() {
 			out.JobEndedUnixNs = rec.Job.Ended.UnixNano()

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -35,9 +36,18 @@ func (r Rules) check(ctx context.Context, method string) error {
 	if err != nil {
 		return fault.Wrap(fault.Denied, err, "call %s", method)
 	}
+	return r.Allow(p, method)
+}
+
+// Allow returns an error of class denied unless p may call a method, such as api.Operator_Restart_FullMethodName. It
+// does not know whether p's certificate is revoked; see Identity.CheckRevoked.
+func (r Rules) Allow(p Peer, method string) error {
 	want, ok := r.roleFor(method)
 	if !ok {
 		return fault.New(fault.Denied, "%s may not call %s: no role may call it", p, method)
+	}
+	if p.Role == Viewer && want == RoleOperator && forViewers(method) {
+		return nil
 	}
 	// The coordinator decides which calls of operators a job may make, because that depends on their contents.
 	if p.Role != want && (p.Role != RoleJob || want != RoleOperator) {
@@ -61,14 +71,18 @@ func (r Rules) roleFor(method string) (Role, bool) {
 // Do not install them on a server that uses plain text: its callers cannot prove a
 // role, so it would refuse all of them.
 func Authorize(rules Rules) (grpc.UnaryServerInterceptor, grpc.StreamServerInterceptor) {
+	return intercept(rules.check)
+}
+
+func intercept(check func(ctx context.Context, method string) error) (grpc.UnaryServerInterceptor, grpc.StreamServerInterceptor) {
 	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-		if err := rules.check(ctx, info.FullMethod); err != nil {
+		if err := check(ctx, info.FullMethod); err != nil {
 			return nil, faultgrpc.To(err)
 		}
 		return handler(ctx, req)
 	}
 	stream := func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-		if err := rules.check(ss.Context(), info.FullMethod); err != nil {
+		if err := check(ss.Context(), info.FullMethod); err != nil {
 			return faultgrpc.To(err)
 		}
 		return handler(srv, ss)
@@ -79,9 +93,11 @@ func Authorize(rules Rules) (grpc.UnaryServerInterceptor, grpc.StreamServerInter
 // ServerOptions returns the credentials of i and the interceptors that enforce
 // rules, for a gRPC server.
 func (i *Identity) ServerOptions(rules Rules) []grpc.ServerOption {
-	unary, stream := Authorize(rules)
+	unary, stream := intercept(func(ctx context.Context, method string) error {
+		return cmp.Or(i.CheckRevoked(ChainFromContext(ctx)...), rules.check(ctx, method))
+	})
 	return []grpc.ServerOption{
-		grpc.Creds(lingerCredentials{credentials.NewTLS(i.Server())}),
+		grpc.Creds(severingCredentials{lingerCredentials{credentials.NewTLS(i.Server())}, i}),
 		grpc.ChainUnaryInterceptor(unary),
 		grpc.ChainStreamInterceptor(stream),
 	}
@@ -90,7 +106,7 @@ func (i *Identity) ServerOptions(rules Rules) []grpc.ServerOption {
 // DialOption returns the credentials for a gRPC connection to a server with the
 // role want and, unless name is empty, with exactly that name.
 func (i *Identity) DialOption(want Role, name string) grpc.DialOption {
-	return grpc.WithTransportCredentials(credentials.NewTLS(i.Client(want, name)))
+	return grpc.WithTransportCredentials(severingCredentials{credentials.NewTLS(i.Client(want, name)), i})
 }
 
 // RequireName returns an error of class denied if the caller's certificate does not

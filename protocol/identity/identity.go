@@ -14,9 +14,8 @@
 //  2. A call reaches its handler only if a rule allows the caller's role to call
 //     the service. A method without a rule is refused (Rules).
 //  3. Plain text is possible only on addresses that PlaintextAllowed accepts.
-//
-// There is no revocation list. Certificates are short-lived compared with their
-// authority, and a compromised installation needs a new authority.
+//  4. A process that has learnt of a revocation never accepts that certificate again
+//     (Revocations). Only the authority's key can revoke.
 package identity
 
 import (
@@ -69,6 +68,10 @@ type Identity struct {
 	held    *material // certificates and key in use, never nil; guarded by mu, but immutable itself
 	looked  time.Time // when the files were last checked for changes; guarded by mu
 	problem error     // why the present contents of the files are not in use; nil: they are; guarded by mu
+
+	revoked Revocations // guarded by mu
+	lists   []listFile  // guarded by mu
+	open    connections
 }
 
 // material is what an Identity has read from its files.
@@ -99,7 +102,9 @@ func load(files Files, now func() time.Time) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Identity{peer: p, files: files, now: now, held: m, looked: time.Now()}, nil
+	i := &Identity{peer: p, files: files, now: now, held: m, looked: time.Now()}
+	i.FollowRevocations(files.revocations())
+	return i, nil
 }
 
 // read reads the files and checks that they are valid at the time now.
@@ -162,6 +167,7 @@ func (i *Identity) NotAfter() time.Time { return i.current().cert.Leaf.NotAfter 
 // Server returns the configuration of a listener that accepts clients with the
 // given roles, or with any role if none is given. A gRPC server accepts any role
 // and lets Rules decide, so that a refused caller gets a reason instead of a TLS alert.
+// Without roles, it is also up to the server to call CheckRevoked.
 func (i *Identity) Server(accept ...Role) *tls.Config {
 	accept = slices.Clone(accept)
 	config := i.server(accept)
@@ -190,10 +196,13 @@ func (i *Identity) server(accept []Role) *tls.Config {
 			if err != nil {
 				return err
 			}
-			if len(accept) > 0 && !slices.Contains(accept, p.Role) {
+			if len(accept) == 0 {
+				return nil
+			}
+			if !slices.Contains(accept, p.Role) {
 				return fmt.Errorf("%s may not connect here: want role %v", p, accept)
 			}
-			return nil
+			return i.CheckRevoked(cs.PeerCertificates...)
 		},
 	}
 }
@@ -261,7 +270,7 @@ func (i *Identity) verifyServer(certs []*x509.Certificate, want Peer) error {
 	if p.Role != want.Role || want.Name != "" && p.Name != want.Name {
 		return fmt.Errorf("server is %s, want %s", p, want)
 	}
-	return nil
+	return i.CheckRevoked(certs[0])
 }
 
 var errNoCertificate = errors.New("the file contains no certificate")

@@ -57,6 +57,7 @@ func (i *Identity) current() *material {
 // look reads the files again if they have changed. The caller holds mu.
 func (i *Identity) look() {
 	i.looked = time.Now()
+	defer i.lookAtLists()
 	if stampOf(i.files) == i.held.stamp {
 		i.problem = nil
 		return
@@ -86,7 +87,7 @@ func (i *Identity) Status() Status {
 	defer i.mu.Unlock()
 	i.look()
 	leaf := i.held.cert.Leaf
-	s := Status{NotAfter: leaf.NotAfter, Problem: i.problem}
+	s := Status{NotAfter: leaf.NotAfter, Problem: i.problem, Warnings: i.revocationWarnings()}
 	if i.problem != nil {
 		s.Warnings = append(s.Warnings, fmt.Sprintf("the certificate files have changed, but the old certificate stays in use: %v", i.problem))
 	}

@@ -23,7 +23,7 @@ import (
 
 // certificate is the output of "certs init" and "certs issue".
 type certificate struct {
-	Role     string       `json:"role"` // authority, operator, coordinator or agent
+	Role     string       `json:"role"` // authority, viewer, operator, coordinator or agent
 	Name     string       `json:"name"`
 	CertFile string       `json:"cert_file"`
 	KeyFile  string       `json:"key_file"`
@@ -108,15 +108,18 @@ func newCertsIssueCommand(env *app.Env) *cobra.Command {
 	var format render.Format
 	c := &cobra.Command{
 		Use:   "issue --role ROLE --name NAME",
-		Short: "Issue a certificate for an operator, a coordinator or an agent",
-		Long: `Issue a certificate for an operator, a coordinator or an agent. An operator's
-certificate can have any name. A coordinator's has the name of its machine, and
-an agent's must have the name of its node.
+		Short: "Issue a certificate for a person, a coordinator or an agent",
+		Long: `Issue a certificate for a viewer, an operator, a coordinator or an agent. A
+person's certificate can have any name. A coordinator's has the name of its
+machine, and an agent's must have the name of its node.
 
-The command writes operator.crt, coordinator.crt or, for an agent, NAME.crt to
-the authority's directory, together with the key file (.key). Use --out to write
-to other files.`,
+A viewer may read metrics, states, events, consoles and screens. A viewer cannot
+change anything, log in to guests, record frames or read specifications.
+
+The command writes ROLE.crt or, for an agent, NAME.crt to the authority's
+directory, together with the key file (.key). Use --out to write to other files.`,
 		Example: `  fermata certs issue --role operator --name alice
+  fermata certs issue --role viewer --name prometheus
   fermata certs issue --role coordinator --name head1
   fermata certs issue --role agent --name node1 --out /root/node1`,
 		Args: cobra.NoArgs,
@@ -145,14 +148,14 @@ to other files.`,
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", certsDir(env), "authority's `directory`")
-	c.Flags().StringVar(&role, "role", "", "`role`: operator, coordinator or agent")
-	c.Flags().StringVar(&req.Name, "name", "", "`name` of the operator, the machine or the node")
+	c.Flags().StringVar(&role, "role", "", "`role`: viewer, operator, coordinator or agent")
+	c.Flags().StringVar(&req.Name, "name", "", "`name` of the person, the machine or the node")
 	c.Flags().StringSliceVar(&req.Hosts, "host", nil, "additional host `names` and addresses of a server")
 	c.Flags().StringVar(&out, "out", "", "write PREFIX.crt and `PREFIX`.key")
 	c.Flags().DurationVar(&req.Validity, "validity", 0, "validity, such as 720h (default one year)")
 	c.Flags().BoolVar(&req.Replace, "replace", false, "overwrite existing files")
 	verb.Require(c, "role", "name")
-	verb.Complete(c, "role", []string{string(identity.RoleOperator), string(identity.RoleCoordinator), string(identity.RoleAgent)})
+	verb.Complete(c, "role", []string{string(identity.Viewer), string(identity.RoleOperator), string(identity.RoleCoordinator), string(identity.RoleAgent)})
 	verb.Format(c, &format)
 	return c
 }
