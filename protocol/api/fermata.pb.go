@@ -3305,6 +3305,95 @@ func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
+type GetRevocationsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetRevocationsRequest) Reset() {
+	*x = GetRevocationsRequest{}
+	mi := &file_fermata_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetRevocationsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetRevocationsRequest) ProtoMessage() {}
+
+func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetRevocationsRequest.ProtoReflect.Descriptor instead.
+func (*GetRevocationsRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{46}
+}
+
+// RevocationList names the certificates that are revoked. A list only grows.
+type RevocationList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Crl           []byte                 `protobuf:"bytes,1,opt,name=crl,proto3" json:"crl,omitempty"` // signed by the authority; see protocol/identity
+	Entries       uint32                 `protobuf:"varint,2,opt,name=entries,proto3" json:"entries,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevocationList) Reset() {
+	*x = RevocationList{}
+	mi := &file_fermata_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevocationList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevocationList) ProtoMessage() {}
+
+func (x *RevocationList) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevocationList.ProtoReflect.Descriptor instead.
+func (*RevocationList) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *RevocationList) GetCrl() []byte {
+	if x != nil {
+		return x.Crl
+	}
+	return nil
+}
+
+func (x *RevocationList) GetEntries() uint32 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
 type ReadHistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"` // only its entries; empty: all
@@ -3317,7 +3406,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3418,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3431,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -3383,7 +3472,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3395,7 +3484,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3408,7 +3497,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -3442,7 +3531,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3454,7 +3543,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3467,7 +3556,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -3546,7 +3635,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3558,7 +3647,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3571,7 +3660,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Operation) GetId() string {
@@ -3661,7 +3750,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3762,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3775,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3712,7 +3801,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3813,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3826,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3757,7 +3846,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3769,7 +3858,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3782,7 +3871,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -3808,7 +3897,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3820,7 +3909,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3833,7 +3922,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -3856,7 +3945,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3957,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +3970,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -3929,7 +4018,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3941,7 +4030,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3954,7 +4043,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -3981,7 +4070,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3993,7 +4082,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4006,7 +4095,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -4032,7 +4121,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4133,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4146,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -4079,7 +4168,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4180,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4193,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -4136,7 +4225,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4148,7 +4237,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4161,7 +4250,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4218,7 +4307,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4230,7 +4319,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4332,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -4303,7 +4392,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4315,7 +4404,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4328,7 +4417,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Fault) GetKind() string {
@@ -4510,7 +4599,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4522,7 +4611,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4535,7 +4624,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Link) GetFrom() string {
@@ -4571,7 +4660,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +4672,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +4685,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Injection) GetId() string {
@@ -4681,7 +4770,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +4782,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +4795,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -4746,7 +4835,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4847,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4860,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -4791,7 +4880,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4803,7 +4892,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4816,7 +4905,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -4843,7 +4932,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4855,7 +4944,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4868,7 +4957,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -4895,7 +4984,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4907,7 +4996,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4920,7 +5009,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -4948,7 +5037,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4960,7 +5049,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4973,7 +5062,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -5012,7 +5101,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5113,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5126,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -5114,7 +5203,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5126,7 +5215,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5139,7 +5228,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Event) GetStep() string {
@@ -5294,7 +5383,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5395,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5408,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Cluster) GetName() string {
@@ -5452,7 +5541,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5553,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5566,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -5620,7 +5709,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5632,7 +5721,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5645,7 +5734,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *NICStatus) GetName() string {
@@ -5787,7 +5876,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +5888,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +5901,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -6089,7 +6178,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6101,7 +6190,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6114,7 +6203,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GuestReport) GetName() string {
@@ -6433,7 +6522,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6445,7 +6534,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6458,7 +6547,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DiskReport) GetName() string {
@@ -6532,7 +6621,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6544,7 +6633,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6557,7 +6646,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -6692,7 +6781,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6704,7 +6793,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6717,7 +6806,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -6771,7 +6860,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6783,7 +6872,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6796,7 +6885,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -6852,7 +6941,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6864,7 +6953,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6877,7 +6966,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Damage) GetObject() string {
@@ -6938,7 +7027,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7039,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7052,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -7168,7 +7257,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7269,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7282,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -7238,7 +7327,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7250,7 +7339,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7263,7 +7352,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Processor) GetAccel() string {
@@ -7313,7 +7402,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7325,7 +7414,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7338,7 +7427,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -7375,7 +7464,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7387,7 +7476,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7400,7 +7489,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -7447,7 +7536,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7459,7 +7548,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7472,7 +7561,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -7536,7 +7625,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7548,7 +7637,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7561,7 +7650,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -7597,7 +7686,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7609,7 +7698,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7622,7 +7711,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -7662,7 +7751,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7674,7 +7763,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7687,7 +7776,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -7751,14 +7840,15 @@ type RegisterRequest struct {
 	Node  *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // its name must be the name in the agent's certificate
 	// newest_fences lists the newest fence that the node has obeyed for each store. If one is
 	// newer than the leader's own, the store has been restored to an earlier state.
-	NewestFences  []*Fence `protobuf:"bytes,2,rep,name=newest_fences,json=newestFences,proto3" json:"newest_fences,omitempty"`
+	NewestFences  []*Fence        `protobuf:"bytes,2,rep,name=newest_fences,json=newestFences,proto3" json:"newest_fences,omitempty"`
+	Revocations   *RevocationList `protobuf:"bytes,3,opt,name=revocations,proto3" json:"revocations,omitempty"` // the node's; with crl only if the latest reply had fewer entries
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7860,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7873,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -7800,6 +7890,13 @@ func (x *RegisterRequest) GetNewestFences() []*Fence {
 	return nil
 }
 
+func (x *RegisterRequest) GetRevocations() *RevocationList {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 type RegisterReply struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	LeaseTtlMs uint64                 `protobuf:"varint,1,opt,name=lease_ttl_ms,json=leaseTtlMs,proto3" json:"lease_ttl_ms,omitempty"`
@@ -7810,13 +7907,14 @@ type RegisterReply struct {
 	// lease for their earlier incarnations.
 	Withheld      []*SupersededIncarnation `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty"`
 	TierKeeps     []*TierKeep              `protobuf:"bytes,4,rep,name=tier_keeps,json=tierKeeps,proto3" json:"tier_keeps,omitempty"` // for the clusters in NodeTier.newest
+	Revocations   *RevocationList          `protobuf:"bytes,5,opt,name=revocations,proto3" json:"revocations,omitempty"`              // the leader's; with crl only if the request had fewer entries
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7828,7 +7926,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7841,7 +7939,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -7872,6 +7970,13 @@ func (x *RegisterReply) GetTierKeeps() []*TierKeep {
 	return nil
 }
 
+func (x *RegisterReply) GetRevocations() *RevocationList {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 // SupersededIncarnation orders an agent to end the guests of a cluster whose incarnation began
 // before before_epoch.
 type SupersededIncarnation struct {
@@ -7885,7 +7990,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7897,7 +8002,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7910,7 +8015,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -7948,7 +8053,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7960,7 +8065,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7973,7 +8078,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -7998,7 +8103,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8115,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8128,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 type BeginFaultRequest struct {
@@ -8045,7 +8150,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8057,7 +8162,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8070,7 +8175,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -8148,7 +8253,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8160,7 +8265,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8173,7 +8278,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -8211,7 +8316,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8223,7 +8328,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8236,7 +8341,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FaultState) GetId() string {
@@ -8285,7 +8390,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8297,7 +8402,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8310,7 +8415,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8343,7 +8448,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8355,7 +8460,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8368,7 +8473,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8418,7 +8523,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8430,7 +8535,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8443,7 +8548,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -8648,7 +8753,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8660,7 +8765,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8673,7 +8778,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -8717,7 +8822,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8729,7 +8834,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8742,7 +8847,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -8785,7 +8890,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8797,7 +8902,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8810,7 +8915,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *User) GetUid() uint32 {
@@ -8848,7 +8953,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8860,7 +8965,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8873,7 +8978,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -8922,7 +9027,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8934,7 +9039,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8947,7 +9052,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -8999,7 +9104,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9011,7 +9116,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9024,7 +9129,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -9133,7 +9238,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9145,7 +9250,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9158,7 +9263,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NICSpec) GetName() string {
@@ -9210,7 +9315,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9222,7 +9327,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9235,7 +9340,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Peer) GetNode() string {
@@ -9270,7 +9375,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9282,7 +9387,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9295,7 +9400,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9342,7 +9447,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9354,7 +9459,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9367,7 +9472,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -9497,7 +9602,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9509,7 +9614,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9522,7 +9627,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -9557,7 +9662,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9569,7 +9674,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9582,7 +9687,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -9626,7 +9731,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9743,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9756,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -9737,7 +9842,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9749,7 +9854,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9762,7 +9867,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -9796,7 +9901,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9808,7 +9913,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9821,7 +9926,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -9847,7 +9952,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9859,7 +9964,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9872,7 +9977,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -9892,7 +9997,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9904,7 +10009,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9917,7 +10022,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -9943,7 +10048,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9955,7 +10060,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9968,7 +10073,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -9988,7 +10093,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10000,7 +10105,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10013,7 +10118,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -10038,7 +10143,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10050,7 +10155,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10063,7 +10168,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -10078,7 +10183,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10090,7 +10195,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10103,7 +10208,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -10154,7 +10259,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10166,7 +10271,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10179,7 +10284,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10291,7 +10396,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10303,7 +10408,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10316,7 +10421,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10353,7 +10458,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10365,7 +10470,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10378,7 +10483,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10410,7 +10515,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10422,7 +10527,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10435,7 +10540,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 type PersistRoundRequest struct {
@@ -10447,7 +10552,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10459,7 +10564,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10472,7 +10577,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -10493,7 +10598,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10505,7 +10610,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10518,7 +10623,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -10560,7 +10665,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10572,7 +10677,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10585,7 +10690,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -10675,7 +10780,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10687,7 +10792,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10700,7 +10805,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -10780,7 +10885,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10792,7 +10897,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10805,7 +10910,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -10858,7 +10963,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10870,7 +10975,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10883,7 +10988,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -10938,7 +11043,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10950,7 +11055,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10963,7 +11068,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -10988,7 +11093,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11000,7 +11105,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11013,7 +11118,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 type DrainCheckpointRequest struct {
@@ -11025,7 +11130,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11037,7 +11142,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11050,7 +11155,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -11078,7 +11183,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11090,7 +11195,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11103,7 +11208,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -11184,7 +11289,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11196,7 +11301,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11209,7 +11314,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -11266,7 +11371,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11278,7 +11383,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11291,7 +11396,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -11329,7 +11434,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11446,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11354,7 +11459,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -11404,7 +11509,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11416,7 +11521,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11429,7 +11534,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -11463,7 +11568,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11475,7 +11580,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11488,7 +11593,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -11518,7 +11623,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11530,7 +11635,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11543,7 +11648,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -11585,7 +11690,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11597,7 +11702,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11610,7 +11715,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -11643,7 +11748,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11655,7 +11760,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11668,7 +11773,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -11688,7 +11793,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11700,7 +11805,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11713,7 +11818,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -11741,7 +11846,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11753,7 +11858,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11766,7 +11871,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -11792,7 +11897,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11804,7 +11909,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11817,7 +11922,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -11837,7 +11942,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11849,7 +11954,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11862,7 +11967,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -11887,7 +11992,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11899,7 +12004,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11912,7 +12017,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 type KeepPartRequest struct {
@@ -11926,7 +12031,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11938,7 +12043,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11951,7 +12056,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -11986,7 +12091,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11998,7 +12103,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12011,7 +12116,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -12038,7 +12143,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12050,7 +12155,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12063,7 +12168,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -12288,7 +12393,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\aproblem\x18\x03 \x01(\tR\aproblem\"'\n" +
 	"\x11ForgetNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
-	"\x0fForgetNodeReply\"p\n" +
+	"\x0fForgetNodeReply\"\x17\n" +
+	"\x15GetRevocationsRequest\"<\n" +
+	"\x0eRevocationList\x12\x10\n" +
+	"\x03crl\x18\x01 \x01(\fR\x03crl\x12\x18\n" +
+	"\aentries\x18\x02 \x01(\rR\aentries\"p\n" +
 	"\x12ReadHistoryRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
@@ -12737,10 +12846,11 @@ const file_fermata_proto_rawDesc = "" +
 	"framesSent\x12%\n" +
 	"\x0eframes_waiting\x18\x06 \x01(\x04R\rframesWaiting\x12%\n" +
 	"\x0eframes_dropped\x18\a \x01(\x04R\rframesDropped\x12%\n" +
-	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"s\n" +
+	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"\xb1\x01\n" +
 	"\x0fRegisterRequest\x12(\n" +
 	"\x04node\x18\x01 \x01(\v2\x14.fermata.v1.NodeInfoR\x04node\x126\n" +
-	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\"\xe8\x01\n" +
+	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\x12<\n" +
+	"\vrevocations\x18\x03 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\"\xa6\x02\n" +
 	"\rRegisterReply\x12 \n" +
 	"\flease_ttl_ms\x18\x01 \x01(\x04R\n" +
 	"leaseTtlMs\x12A\n" +
@@ -12749,7 +12859,8 @@ const file_fermata_proto_rawDesc = "" +
 	"superseded\x12=\n" +
 	"\bwithheld\x18\x03 \x03(\v2!.fermata.v1.SupersededIncarnationR\bwithheld\x123\n" +
 	"\n" +
-	"tier_keeps\x18\x04 \x03(\v2\x14.fermata.v1.TierKeepR\ttierKeeps\"}\n" +
+	"tier_keeps\x18\x04 \x03(\v2\x14.fermata.v1.TierKeepR\ttierKeeps\x12<\n" +
+	"\vrevocations\x18\x05 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\"}\n" +
 	"\x15SupersededIncarnation\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12!\n" +
@@ -13160,7 +13271,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
 	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x03\x12!\n" +
-	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xc0\x15\n" +
+	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xdb\x16\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -13187,7 +13298,9 @@ const file_fermata_proto_rawDesc = "" +
 	"CordonNode\x12\x1d.fermata.v1.CordonNodeRequest\x1a\x14.fermata.v1.NodeInfo\x12>\n" +
 	"\tDrainNode\x12\x1c.fermata.v1.DrainNodeRequest\x1a\x11.fermata.v1.Event0\x01\x12H\n" +
 	"\n" +
-	"ForgetNode\x12\x1d.fermata.v1.ForgetNodeRequest\x1a\x1b.fermata.v1.ForgetNodeReply\x12M\n" +
+	"ForgetNode\x12\x1d.fermata.v1.ForgetNodeRequest\x1a\x1b.fermata.v1.ForgetNodeReply\x12O\n" +
+	"\x0eGetRevocations\x12!.fermata.v1.GetRevocationsRequest\x1a\x1a.fermata.v1.RevocationList\x12H\n" +
+	"\x0ePutRevocations\x12\x1a.fermata.v1.RevocationList\x1a\x1a.fermata.v1.RevocationList\x12M\n" +
 	"\vReadHistory\x12\x1e.fermata.v1.ReadHistoryRequest\x1a\x1c.fermata.v1.ReadHistoryReply0\x01\x12T\n" +
 	"\x0eListOperations\x12!.fermata.v1.ListOperationsRequest\x1a\x1f.fermata.v1.ListOperationsReply\x12F\n" +
 	"\fGetOperation\x12\x1f.fermata.v1.GetOperationRequest\x1a\x15.fermata.v1.Operation\x12L\n" +
@@ -13251,7 +13364,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 162)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13309,125 +13422,127 @@ var file_fermata_proto_goTypes = []any{
 	(*DrainedCluster)(nil),          // 53: fermata.v1.DrainedCluster
 	(*ForgetNodeRequest)(nil),       // 54: fermata.v1.ForgetNodeRequest
 	(*ForgetNodeReply)(nil),         // 55: fermata.v1.ForgetNodeReply
-	(*ReadHistoryRequest)(nil),      // 56: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 57: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 58: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 59: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 60: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 61: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 62: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 63: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 64: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 65: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 66: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 67: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 68: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 69: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 70: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 71: fermata.v1.Fault
-	(*Link)(nil),                    // 72: fermata.v1.Link
-	(*Injection)(nil),               // 73: fermata.v1.Injection
-	(*InjectRequest)(nil),           // 74: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 75: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 76: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 77: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 78: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 79: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 80: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 81: fermata.v1.Event
-	(*Cluster)(nil),                 // 82: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 83: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 84: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 85: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 86: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 87: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 88: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 89: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 90: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 91: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 92: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 93: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 94: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 95: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 96: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 97: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 98: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 99: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 100: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 101: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 102: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 103: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 104: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 105: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 106: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 107: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 108: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 109: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 110: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 111: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 112: fermata.v1.CloudInit
-	(*Topology)(nil),                // 113: fermata.v1.Topology
-	(*User)(nil),                    // 114: fermata.v1.User
-	(*GuestHooks)(nil),              // 115: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 116: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 117: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 118: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 119: fermata.v1.Peer
-	(*PeerCard)(nil),                // 120: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 121: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 122: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 123: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 124: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 125: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 126: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 127: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 128: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 129: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 130: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 131: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 132: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 133: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 134: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 135: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 136: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 137: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 138: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 139: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 140: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 141: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 142: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 143: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 144: fermata.v1.FinishRoundReply
-	(*DrainCheckpointRequest)(nil),  // 145: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 146: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 147: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 148: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 149: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 150: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 151: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 152: fermata.v1.TierPart
-	(*TierPack)(nil),                // 153: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 154: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 155: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 156: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 157: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 158: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 159: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 160: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 161: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 162: fermata.v1.PackChunk
-	nil,                             // 163: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 164: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 165: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 166: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 167: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 168: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 169: fermata.v1.NodeTier.NewestEntry
+	(*GetRevocationsRequest)(nil),   // 56: fermata.v1.GetRevocationsRequest
+	(*RevocationList)(nil),          // 57: fermata.v1.RevocationList
+	(*ReadHistoryRequest)(nil),      // 58: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 59: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 60: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 61: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 62: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 63: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 64: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 65: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 66: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 67: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 68: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 69: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 70: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 71: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 72: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 73: fermata.v1.Fault
+	(*Link)(nil),                    // 74: fermata.v1.Link
+	(*Injection)(nil),               // 75: fermata.v1.Injection
+	(*InjectRequest)(nil),           // 76: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 77: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 78: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 79: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 80: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 81: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 82: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 83: fermata.v1.Event
+	(*Cluster)(nil),                 // 84: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 85: fermata.v1.GuestStatus
+	(*NICStatus)(nil),               // 86: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 87: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 88: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 89: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 90: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 91: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 92: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 93: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 94: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 95: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 96: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 97: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 98: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 99: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 100: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 101: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 102: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 103: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 104: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 105: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 106: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 107: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 108: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 109: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 110: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 111: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 112: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 113: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 114: fermata.v1.CloudInit
+	(*Topology)(nil),                // 115: fermata.v1.Topology
+	(*User)(nil),                    // 116: fermata.v1.User
+	(*GuestHooks)(nil),              // 117: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 118: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 119: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 120: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 121: fermata.v1.Peer
+	(*PeerCard)(nil),                // 122: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 123: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 124: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 125: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 126: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 127: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 128: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 129: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 130: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 131: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 132: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 133: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 134: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 135: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 136: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 137: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 138: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 139: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 140: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 141: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 142: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 143: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 144: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 145: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 146: fermata.v1.FinishRoundReply
+	(*DrainCheckpointRequest)(nil),  // 147: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 148: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 149: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 150: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 151: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 152: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 153: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 154: fermata.v1.TierPart
+	(*TierPack)(nil),                // 155: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 156: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 157: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 158: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 159: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 160: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 161: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 162: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 163: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 164: fermata.v1.PackChunk
+	nil,                             // 165: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 166: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 167: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 168: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 169: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 170: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 171: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	82,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	163, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	84,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	165, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -13438,264 +13553,270 @@ var file_fermata_proto_depIdxs = []int32{
 	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	85,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	164, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	87,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	166, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	165, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	167, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	92,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	94,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	58,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	59,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	60,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	61,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	59,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	69,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	116, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	71,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	72,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	71,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	73,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	80,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	82,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	85,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	88,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	90,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	61,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	71,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	118, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	73,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	74,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	73,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	75,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	82,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	84,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	87,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	90,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	92,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
 	52,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	83,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	100, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	83,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	85,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	102, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	85,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	32,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
 	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
 	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	146, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	148, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
 	7,   // 47: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	84,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	86,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
 	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	166, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	86,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	168, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	88,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	3,   // 53: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	87,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	89,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	89,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	91,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
 	25,  // 56: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
 	24,  // 57: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	87,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	91,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	83,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	100, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	93,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	89,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	93,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	85,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	102, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	95,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	12,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	167, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	147, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	94,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	95,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	169, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	149, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	96,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	97,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
 	9,   // 68: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
 	9,   // 69: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	98,  // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	99,  // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	96,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	92,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	104, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	103, // 75: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	103, // 76: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	148, // 77: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	104, // 78: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	104, // 79: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	71,  // 80: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	72,  // 81: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	107, // 82: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	73,  // 83: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	73,  // 84: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	104, // 85: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	108, // 86: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	117, // 87: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	118, // 88: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	116, // 89: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	115, // 90: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 91: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	114, // 92: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	113, // 93: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	112, // 94: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	142, // 95: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	120, // 96: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	104, // 97: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	111, // 98: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	119, // 99: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	140, // 100: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	96,  // 101: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	97,  // 102: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 103: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 104: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 105: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	121, // 106: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	125, // 107: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 108: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	104, // 109: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	104, // 110: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 111: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	104, // 112: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	104, // 113: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	132, // 114: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 115: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 116: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	149, // 117: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	132, // 118: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	132, // 119: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	139, // 120: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	140, // 121: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	86,  // 122: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	142, // 123: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	116, // 124: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	141, // 125: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	125, // 126: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	132, // 127: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	168, // 128: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	169, // 129: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	148, // 130: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	151, // 131: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	150, // 132: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	153, // 133: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	155, // 134: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	152, // 135: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	139, // 136: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	152, // 137: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	151, // 138: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	156, // 139: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	156, // 140: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	152, // 141: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	148, // 142: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	162, // 143: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	18,  // 144: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 145: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 146: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 147: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 148: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 149: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 150: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 151: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 152: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 153: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 154: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 155: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 156: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 157: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 158: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	145, // 159: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	45,  // 160: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 161: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 162: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 163: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 164: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 165: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 166: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 167: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	60,  // 168: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	62,  // 169: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	63,  // 170: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	64,  // 171: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	66,  // 172: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	78,  // 173: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	68,  // 174: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	74,  // 175: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	75,  // 176: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	76,  // 177: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 178: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 179: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 180: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 181: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	101, // 182: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	105, // 183: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	122, // 184: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	121, // 185: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	126, // 186: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	128, // 187: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	130, // 188: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	64,  // 189: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	66,  // 190: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	78,  // 191: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	68,  // 192: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	106, // 193: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	109, // 194: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	133, // 195: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	135, // 196: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	137, // 197: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	143, // 198: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	150, // 199: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	157, // 200: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	158, // 201: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	148, // 202: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	160, // 203: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	153, // 204: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	82,  // 205: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 206: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	82,  // 207: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	81,  // 208: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	81,  // 209: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 210: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	82,  // 211: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	82,  // 212: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	81,  // 213: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	59,  // 214: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 215: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 216: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	85,  // 217: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	81,  // 218: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 219: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	81,  // 220: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	81,  // 221: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	81,  // 222: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 223: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	92,  // 224: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	92,  // 225: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	81,  // 226: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 227: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 228: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	61,  // 229: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	59,  // 230: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	59,  // 231: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	65,  // 232: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	67,  // 233: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	79,  // 234: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	70,  // 235: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	73,  // 236: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	77,  // 237: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	77,  // 238: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	81,  // 239: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 240: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 241: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 242: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	102, // 243: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	92,  // 244: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	123, // 245: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	124, // 246: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	127, // 247: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	129, // 248: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	131, // 249: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	65,  // 250: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	67,  // 251: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	79,  // 252: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	70,  // 253: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	108, // 254: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	110, // 255: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	134, // 256: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	136, // 257: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	138, // 258: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	144, // 259: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	154, // 260: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	138, // 261: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	138, // 262: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	159, // 263: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	161, // 264: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	162, // 265: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	205, // [205:266] is the sub-list for method output_type
-	144, // [144:205] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	100, // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	101, // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	98,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	94,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	106, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	57,  // 75: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	105, // 76: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	105, // 77: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	150, // 78: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	57,  // 79: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	106, // 80: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	106, // 81: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	73,  // 82: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	74,  // 83: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	109, // 84: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	75,  // 85: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	75,  // 86: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	106, // 87: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	110, // 88: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	119, // 89: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	120, // 90: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	118, // 91: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	117, // 92: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 93: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	116, // 94: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	115, // 95: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	114, // 96: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	144, // 97: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	122, // 98: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	106, // 99: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	113, // 100: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	121, // 101: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	142, // 102: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	98,  // 103: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	99,  // 104: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 105: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 106: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 107: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	123, // 108: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	127, // 109: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 110: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	106, // 111: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	106, // 112: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	85,  // 113: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	106, // 114: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	106, // 115: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	134, // 116: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 117: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 118: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	151, // 119: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	134, // 120: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	134, // 121: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	141, // 122: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	142, // 123: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	88,  // 124: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	144, // 125: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	118, // 126: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	143, // 127: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	127, // 128: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	134, // 129: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	170, // 130: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	171, // 131: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	150, // 132: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	153, // 133: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	152, // 134: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	155, // 135: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	157, // 136: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	154, // 137: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	141, // 138: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	154, // 139: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	153, // 140: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	158, // 141: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	158, // 142: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	154, // 143: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	150, // 144: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	164, // 145: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 146: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 147: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 148: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 149: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 150: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 151: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 152: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 153: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 154: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 155: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 156: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 157: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 158: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 159: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 160: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	147, // 161: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 162: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 163: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 164: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 165: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 166: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 167: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 168: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 169: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	57,  // 170: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	58,  // 171: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	62,  // 172: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	64,  // 173: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	65,  // 174: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	66,  // 175: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	68,  // 176: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 177: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	70,  // 178: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	76,  // 179: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	77,  // 180: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	78,  // 181: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 182: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 183: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 184: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 185: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	103, // 186: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	107, // 187: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	124, // 188: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	123, // 189: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	128, // 190: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	130, // 191: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	132, // 192: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	66,  // 193: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	68,  // 194: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 195: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	70,  // 196: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	108, // 197: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	111, // 198: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	135, // 199: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	137, // 200: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	139, // 201: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	145, // 202: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	152, // 203: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	159, // 204: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	160, // 205: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	150, // 206: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	162, // 207: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	155, // 208: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	84,  // 209: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 210: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	84,  // 211: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	83,  // 212: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	83,  // 213: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 214: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	84,  // 215: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	84,  // 216: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	83,  // 217: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	61,  // 218: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 219: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 220: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	87,  // 221: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	83,  // 222: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 223: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	83,  // 224: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	83,  // 225: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	83,  // 226: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 227: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	94,  // 228: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	94,  // 229: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	83,  // 230: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 231: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 232: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	57,  // 233: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	59,  // 234: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	63,  // 235: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	61,  // 236: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	61,  // 237: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	67,  // 238: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	69,  // 239: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	81,  // 240: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 241: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	75,  // 242: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	79,  // 243: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	79,  // 244: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	83,  // 245: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 246: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 247: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 248: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	104, // 249: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	94,  // 250: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	125, // 251: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	126, // 252: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	129, // 253: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	131, // 254: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	133, // 255: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	67,  // 256: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	69,  // 257: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	81,  // 258: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	72,  // 259: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	110, // 260: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	112, // 261: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	136, // 262: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	138, // 263: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	140, // 264: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	146, // 265: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	156, // 266: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	140, // 267: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	140, // 268: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	161, // 269: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	163, // 270: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	164, // 271: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	209, // [209:272] is the sub-list for method output_type
+	146, // [146:209] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -13704,7 +13825,7 @@ func file_fermata_proto_init() {
 		return
 	}
 	file_fermata_proto_msgTypes[26].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[71].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[73].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -13717,7 +13838,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   160,
+			NumMessages:   162,
 			NumExtensions: 0,
 			NumServices:   5,
 		},

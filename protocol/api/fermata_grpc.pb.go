@@ -49,6 +49,8 @@ const (
 	Operator_CordonNode_FullMethodName       = "/fermata.v1.Operator/CordonNode"
 	Operator_DrainNode_FullMethodName        = "/fermata.v1.Operator/DrainNode"
 	Operator_ForgetNode_FullMethodName       = "/fermata.v1.Operator/ForgetNode"
+	Operator_GetRevocations_FullMethodName   = "/fermata.v1.Operator/GetRevocations"
+	Operator_PutRevocations_FullMethodName   = "/fermata.v1.Operator/PutRevocations"
 	Operator_ReadHistory_FullMethodName      = "/fermata.v1.Operator/ReadHistory"
 	Operator_ListOperations_FullMethodName   = "/fermata.v1.Operator/ListOperations"
 	Operator_GetOperation_FullMethodName     = "/fermata.v1.Operator/GetOperation"
@@ -116,6 +118,9 @@ type OperatorClient interface {
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	// ForgetNode removes a lost node until it registers again.
 	ForgetNode(ctx context.Context, in *ForgetNodeRequest, opts ...grpc.CallOption) (*ForgetNodeReply, error)
+	GetRevocations(ctx context.Context, in *GetRevocationsRequest, opts ...grpc.CallOption) (*RevocationList, error)
+	// PutRevocations makes all daemons enforce a list, which must contain the entries of the present one.
+	PutRevocations(ctx context.Context, in *RevocationList, opts ...grpc.CallOption) (*RevocationList, error)
 	// ReadHistory streams entries of the history, oldest first.
 	ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error)
 	// ListOperations returns the operations that run, and those that the history still has.
@@ -464,6 +469,26 @@ func (c *operatorClient) ForgetNode(ctx context.Context, in *ForgetNodeRequest, 
 	return out, nil
 }
 
+func (c *operatorClient) GetRevocations(ctx context.Context, in *GetRevocationsRequest, opts ...grpc.CallOption) (*RevocationList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevocationList)
+	err := c.cc.Invoke(ctx, Operator_GetRevocations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) PutRevocations(ctx context.Context, in *RevocationList, opts ...grpc.CallOption) (*RevocationList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevocationList)
+	err := c.cc.Invoke(ctx, Operator_PutRevocations_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operatorClient) ReadHistory(ctx context.Context, in *ReadHistoryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadHistoryReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[8], Operator_ReadHistory_FullMethodName, cOpts...)
@@ -703,6 +728,9 @@ type OperatorServer interface {
 	DrainNode(*DrainNodeRequest, grpc.ServerStreamingServer[Event]) error
 	// ForgetNode removes a lost node until it registers again.
 	ForgetNode(context.Context, *ForgetNodeRequest) (*ForgetNodeReply, error)
+	GetRevocations(context.Context, *GetRevocationsRequest) (*RevocationList, error)
+	// PutRevocations makes all daemons enforce a list, which must contain the entries of the present one.
+	PutRevocations(context.Context, *RevocationList) (*RevocationList, error)
 	// ReadHistory streams entries of the history, oldest first.
 	ReadHistory(*ReadHistoryRequest, grpc.ServerStreamingServer[ReadHistoryReply]) error
 	// ListOperations returns the operations that run, and those that the history still has.
@@ -817,6 +845,12 @@ func (UnimplementedOperatorServer) DrainNode(*DrainNodeRequest, grpc.ServerStrea
 }
 func (UnimplementedOperatorServer) ForgetNode(context.Context, *ForgetNodeRequest) (*ForgetNodeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForgetNode not implemented")
+}
+func (UnimplementedOperatorServer) GetRevocations(context.Context, *GetRevocationsRequest) (*RevocationList, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetRevocations not implemented")
+}
+func (UnimplementedOperatorServer) PutRevocations(context.Context, *RevocationList) (*RevocationList, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutRevocations not implemented")
 }
 func (UnimplementedOperatorServer) ReadHistory(*ReadHistoryRequest, grpc.ServerStreamingServer[ReadHistoryReply]) error {
 	return status.Error(codes.Unimplemented, "method ReadHistory not implemented")
@@ -1242,6 +1276,42 @@ func _Operator_ForgetNode_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_GetRevocations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetRevocationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).GetRevocations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_GetRevocations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).GetRevocations(ctx, req.(*GetRevocationsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_PutRevocations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevocationList)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).PutRevocations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_PutRevocations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).PutRevocations(ctx, req.(*RevocationList))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operator_ReadHistory_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ReadHistoryRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1539,6 +1609,14 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ForgetNode",
 			Handler:    _Operator_ForgetNode_Handler,
+		},
+		{
+			MethodName: "GetRevocations",
+			Handler:    _Operator_GetRevocations_Handler,
+		},
+		{
+			MethodName: "PutRevocations",
+			Handler:    _Operator_PutRevocations_Handler,
 		},
 		{
 			MethodName: "ListOperations",
