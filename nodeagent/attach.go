@@ -48,10 +48,14 @@ func (s *nodeServer) AttachGuest(stream attach.Stream) error {
 	default:
 		err = stream.Send(first)
 	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
+	select {
+	case <-g.Machine.Exited(): // the console or the port may have noticed that before ctx has
+		if target.GetConsole() || err != nil {
+			<-ctx.Done()
+		}
+	default:
 	}
-	return err
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // whileAlive returns a context that ends with the QEMU of g. The coordinator ends calls at a rollback.
