@@ -1690,6 +1690,7 @@ type CheckpointSchedule struct {
 	Mtbf          string                 `protobuf:"bytes,2,opt,name=mtbf,proto3" json:"mtbf,omitempty"`   // mean time between failures for "auto", such as "24h", or "learn"; empty: the default
 	Keep          *Retention             `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
 	Transient     string                 `protobuf:"bytes,4,opt,name=transient,proto3" json:"transient,omitempty"` // like every, for transient checkpoints; empty: never
+	Trickle       string                 `protobuf:"bytes,5,opt,name=trickle,proto3" json:"trickle,omitempty"`     // likewise, between two looks for memory to store ahead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1748,6 +1749,13 @@ func (x *CheckpointSchedule) GetKeep() *Retention {
 func (x *CheckpointSchedule) GetTransient() string {
 	if x != nil {
 		return x.Transient
+	}
+	return ""
+}
+
+func (x *CheckpointSchedule) GetTrickle() string {
+	if x != nil {
+		return x.Trickle
 	}
 	return ""
 }
@@ -6172,6 +6180,7 @@ type GuestReport struct {
 	// for write faults, and waiting for processors of the node. 0: not estimated.
 	LostUs        uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
 	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"` // part of lost_us: waiting for write faults
+	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`      // part of taken_bytes: memory that was stored before the cut
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6503,6 +6512,13 @@ func (x *GuestReport) GetLostUs() uint64 {
 func (x *GuestReport) GetFaultWaitUs() uint64 {
 	if x != nil {
 		return x.FaultWaitUs
+	}
+	return 0
+}
+
+func (x *GuestReport) GetAheadBytes() uint64 {
+	if x != nil {
+		return x.AheadBytes
 	}
 	return 0
 }
@@ -12185,6 +12201,162 @@ func (x *PackChunk) GetData() []byte {
 	return nil
 }
 
+type LookAheadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	LooksLeft     uint32                 `protobuf:"varint,2,opt,name=looks_left,json=looksLeft,proto3" json:"looks_left,omitempty"` // until the next checkpoint is due; 0: it may come at any time
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LookAheadRequest) Reset() {
+	*x = LookAheadRequest{}
+	mi := &file_fermata_proto_msgTypes[155]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LookAheadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LookAheadRequest) ProtoMessage() {}
+
+func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[155]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
+func (*LookAheadRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{155}
+}
+
+func (x *LookAheadRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *LookAheadRequest) GetLooksLeft() uint32 {
+	if x != nil {
+		return x.LooksLeft
+	}
+	return 0
+}
+
+type StoreAheadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // of a round that is never committed; it protects the packs until it is aborted
+	MaxBytes      uint64                 `protobuf:"varint,3,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreAheadRequest) Reset() {
+	*x = StoreAheadRequest{}
+	mi := &file_fermata_proto_msgTypes[156]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreAheadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreAheadRequest) ProtoMessage() {}
+
+func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[156]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
+func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{156}
+}
+
+func (x *StoreAheadRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *StoreAheadRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *StoreAheadRequest) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+type Backlog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // of the memory that is still worth storing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Backlog) Reset() {
+	*x = Backlog{}
+	mi := &file_fermata_proto_msgTypes[157]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backlog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backlog) ProtoMessage() {}
+
+func (x *Backlog) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[157]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
+func (*Backlog) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{157}
+}
+
+func (x *Backlog) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 var File_fermata_proto protoreflect.FileDescriptor
 
 const file_fermata_proto_rawDesc = "" +
@@ -12264,12 +12436,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12DeleteClusterReply\"j\n" +
 	"\x12SetScheduleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12:\n" +
-	"\bschedule\x18\x02 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\"\x87\x01\n" +
+	"\bschedule\x18\x02 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\"\xa1\x01\n" +
 	"\x12CheckpointSchedule\x12\x14\n" +
 	"\x05every\x18\x01 \x01(\tR\x05every\x12\x12\n" +
 	"\x04mtbf\x18\x02 \x01(\tR\x04mtbf\x12)\n" +
 	"\x04keep\x18\x03 \x01(\v2\x15.fermata.v1.RetentionR\x04keep\x12\x1c\n" +
-	"\ttransient\x18\x04 \x01(\tR\ttransient\"\x81\x01\n" +
+	"\ttransient\x18\x04 \x01(\tR\ttransient\x12\x18\n" +
+	"\atrickle\x18\x05 \x01(\tR\atrickle\"\x81\x01\n" +
 	"\tRetention\x12\x12\n" +
 	"\x04last\x18\x01 \x01(\rR\x04last\x12\x16\n" +
 	"\x06hourly\x18\x02 \x01(\rR\x06hourly\x12\x14\n" +
@@ -12658,7 +12831,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\x1b \x01(\tR\x05level\x12\x14\n" +
 	"\x05since\x18( \x01(\x04R\x05since\x12\x16\n" +
-	"\x06origin\x18) \x01(\tR\x06origin\"\xab\v\n" +
+	"\x06origin\x18) \x01(\tR\x06origin\"\xcc\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -12710,7 +12883,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\fhook_problem\x18( \x01(\tR\vhookProblem\x12(\n" +
 	"\x10built_on_restore\x18) \x01(\bR\x0ebuiltOnRestore\x12\x17\n" +
 	"\alost_us\x182 \x01(\x04R\x06lostUs\x12\"\n" +
-	"\rfault_wait_us\x183 \x01(\x04R\vfaultWaitUs\"\xa5\x01\n" +
+	"\rfault_wait_us\x183 \x01(\x04R\vfaultWaitUs\x12\x1f\n" +
+	"\vahead_bytes\x184 \x01(\x04R\n" +
+	"aheadBytes\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -13217,7 +13392,17 @@ const file_fermata_proto_rawDesc = "" +
 	"\acrowded\x18\x02 \x01(\bR\acrowded\"3\n" +
 	"\tPackChunk\x12\x12\n" +
 	"\x04pack\x18\x01 \x01(\fR\x04pack\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data*S\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"K\n" +
+	"\x10LookAheadRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
+	"\n" +
+	"looks_left\x18\x02 \x01(\rR\tlooksLeft\"`\n" +
+	"\x11StoreAheadRequest\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1b\n" +
+	"\tmax_bytes\x18\x03 \x01(\x04R\bmaxBytes\"\x1f\n" +
+	"\aBacklog\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes*S\n" +
 	"\vDiskLoading\x12\x15\n" +
 	"\x11DISK_LOADING_AUTO\x10\x00\x12\x15\n" +
 	"\x11DISK_LOADING_LAZY\x10\x01\x12\x16\n" +
@@ -13349,7 +13534,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\bTrimTier\x12\x14.fermata.v1.TierKeep\x1a\x19.fermata.v1.TrimTierReply2\x8b\x01\n" +
 	"\aPartner\x12D\n" +
 	"\bKeepPart\x12\x1b.fermata.v1.KeepPartRequest\x1a\x19.fermata.v1.KeepPartReply(\x01\x12:\n" +
-	"\tFetchPack\x12\x14.fermata.v1.TierPack\x1a\x15.fermata.v1.PackChunk0\x01B\x16Z\x14fermata/protocol/apib\x06proto3"
+	"\tFetchPack\x12\x14.fermata.v1.TierPack\x1a\x15.fermata.v1.PackChunk0\x012\x8b\x01\n" +
+	"\aTrickle\x12>\n" +
+	"\tLookAhead\x12\x1c.fermata.v1.LookAheadRequest\x1a\x13.fermata.v1.Backlog\x12@\n" +
+	"\n" +
+	"StoreAhead\x12\x1d.fermata.v1.StoreAheadRequest\x1a\x13.fermata.v1.BacklogB\x16Z\x14fermata/protocol/apib\x06proto3"
 
 var (
 	file_fermata_proto_rawDescOnce sync.Once
@@ -13364,7 +13553,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 162)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 165)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13531,18 +13720,21 @@ var file_fermata_proto_goTypes = []any{
 	(*KeepPartRequest)(nil),         // 162: fermata.v1.KeepPartRequest
 	(*KeepPartReply)(nil),           // 163: fermata.v1.KeepPartReply
 	(*PackChunk)(nil),               // 164: fermata.v1.PackChunk
-	nil,                             // 165: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 166: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 167: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 168: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 169: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 170: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 171: fermata.v1.NodeTier.NewestEntry
+	(*LookAheadRequest)(nil),        // 165: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 166: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 167: fermata.v1.Backlog
+	nil,                             // 168: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 169: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 170: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 171: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 172: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 173: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 174: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	84,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	165, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	168, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -13554,10 +13746,10 @@ var file_fermata_proto_depIdxs = []int32{
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	87,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	166, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	169, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	167, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	170, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
 	94,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
@@ -13591,7 +13783,7 @@ var file_fermata_proto_depIdxs = []int32{
 	86,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
 	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	168, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	171, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
 	88,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	3,   // 53: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	89,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -13604,7 +13796,7 @@ var file_fermata_proto_depIdxs = []int32{
 	102, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
 	95,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	12,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	169, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	172, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
 	149, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
 	96,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
 	97,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
@@ -13670,8 +13862,8 @@ var file_fermata_proto_depIdxs = []int32{
 	143, // 127: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
 	127, // 128: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
 	134, // 129: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	170, // 130: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	171, // 131: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	173, // 130: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	174, // 131: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
 	150, // 132: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
 	153, // 133: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
 	152, // 134: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
@@ -13749,71 +13941,75 @@ var file_fermata_proto_depIdxs = []int32{
 	150, // 206: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
 	162, // 207: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
 	155, // 208: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	84,  // 209: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 210: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	84,  // 211: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	83,  // 212: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	83,  // 213: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 214: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	84,  // 215: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	84,  // 216: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	83,  // 217: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	61,  // 218: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 219: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 220: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	87,  // 221: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	83,  // 222: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 223: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	83,  // 224: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	83,  // 225: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	83,  // 226: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 227: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	94,  // 228: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	94,  // 229: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	83,  // 230: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 231: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 232: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	57,  // 233: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	59,  // 234: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	63,  // 235: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	61,  // 236: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	61,  // 237: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	67,  // 238: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	69,  // 239: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	81,  // 240: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 241: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	75,  // 242: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	79,  // 243: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	79,  // 244: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	83,  // 245: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 246: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 247: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 248: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	104, // 249: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	94,  // 250: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	125, // 251: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	126, // 252: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	129, // 253: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	131, // 254: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	133, // 255: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	67,  // 256: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	69,  // 257: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	81,  // 258: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72,  // 259: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	110, // 260: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	112, // 261: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	136, // 262: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	138, // 263: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	140, // 264: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	146, // 265: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	156, // 266: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	140, // 267: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	140, // 268: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	161, // 269: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	163, // 270: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	164, // 271: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	209, // [209:272] is the sub-list for method output_type
-	146, // [146:209] is the sub-list for method input_type
+	165, // 209: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	166, // 210: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	84,  // 211: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 212: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	84,  // 213: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	83,  // 214: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	83,  // 215: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 216: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	84,  // 217: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	84,  // 218: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	83,  // 219: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	61,  // 220: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 221: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 222: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	87,  // 223: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	83,  // 224: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 225: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	83,  // 226: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	83,  // 227: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	83,  // 228: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 229: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	94,  // 230: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	94,  // 231: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	83,  // 232: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 233: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 234: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	57,  // 235: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	59,  // 236: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	63,  // 237: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	61,  // 238: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	61,  // 239: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	67,  // 240: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	69,  // 241: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	81,  // 242: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 243: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	75,  // 244: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	79,  // 245: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	79,  // 246: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	83,  // 247: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 248: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 249: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 250: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	104, // 251: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	94,  // 252: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	125, // 253: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	126, // 254: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	129, // 255: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	131, // 256: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	133, // 257: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	67,  // 258: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	69,  // 259: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	81,  // 260: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	72,  // 261: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	110, // 262: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	112, // 263: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	136, // 264: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	138, // 265: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	140, // 266: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	146, // 267: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	156, // 268: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	140, // 269: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	140, // 270: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	161, // 271: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	163, // 272: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	164, // 273: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	167, // 274: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	167, // 275: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	211, // [211:276] is the sub-list for method output_type
+	146, // [146:211] is the sub-list for method input_type
 	146, // [146:146] is the sub-list for extension type_name
 	146, // [146:146] is the sub-list for extension extendee
 	0,   // [0:146] is the sub-list for field type_name
@@ -13838,9 +14034,9 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   162,
+			NumMessages:   165,
 			NumExtensions: 0,
-			NumServices:   5,
+			NumServices:   6,
 		},
 		GoTypes:           file_fermata_proto_goTypes,
 		DependencyIndexes: file_fermata_proto_depIdxs,

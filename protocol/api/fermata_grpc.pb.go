@@ -2926,3 +2926,153 @@ var Partner_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "fermata.proto",
 }
+
+const (
+	Trickle_LookAhead_FullMethodName  = "/fermata.v1.Trickle/LookAhead"
+	Trickle_StoreAhead_FullMethodName = "/fermata.v1.Trickle/StoreAhead"
+)
+
+// TrickleClient is the client API for Trickle service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Trickle is served by agents, for coordinators. It stores memory ahead of a cluster's next checkpoint. Only the
+// speed of that checkpoint depends on it, so its calls need no fence.
+type TrickleClient interface {
+	// LookAhead finds the memory that has stopped changing. The calls for a cluster come at equal intervals.
+	LookAhead(ctx context.Context, in *LookAheadRequest, opts ...grpc.CallOption) (*Backlog, error)
+	// StoreAhead stores some of that memory in the repository.
+	StoreAhead(ctx context.Context, in *StoreAheadRequest, opts ...grpc.CallOption) (*Backlog, error)
+}
+
+type trickleClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewTrickleClient(cc grpc.ClientConnInterface) TrickleClient {
+	return &trickleClient{cc}
+}
+
+func (c *trickleClient) LookAhead(ctx context.Context, in *LookAheadRequest, opts ...grpc.CallOption) (*Backlog, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Backlog)
+	err := c.cc.Invoke(ctx, Trickle_LookAhead_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trickleClient) StoreAhead(ctx context.Context, in *StoreAheadRequest, opts ...grpc.CallOption) (*Backlog, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Backlog)
+	err := c.cc.Invoke(ctx, Trickle_StoreAhead_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// TrickleServer is the server API for Trickle service.
+// All implementations must embed UnimplementedTrickleServer
+// for forward compatibility.
+//
+// Trickle is served by agents, for coordinators. It stores memory ahead of a cluster's next checkpoint. Only the
+// speed of that checkpoint depends on it, so its calls need no fence.
+type TrickleServer interface {
+	// LookAhead finds the memory that has stopped changing. The calls for a cluster come at equal intervals.
+	LookAhead(context.Context, *LookAheadRequest) (*Backlog, error)
+	// StoreAhead stores some of that memory in the repository.
+	StoreAhead(context.Context, *StoreAheadRequest) (*Backlog, error)
+	mustEmbedUnimplementedTrickleServer()
+}
+
+// UnimplementedTrickleServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedTrickleServer struct{}
+
+func (UnimplementedTrickleServer) LookAhead(context.Context, *LookAheadRequest) (*Backlog, error) {
+	return nil, status.Error(codes.Unimplemented, "method LookAhead not implemented")
+}
+func (UnimplementedTrickleServer) StoreAhead(context.Context, *StoreAheadRequest) (*Backlog, error) {
+	return nil, status.Error(codes.Unimplemented, "method StoreAhead not implemented")
+}
+func (UnimplementedTrickleServer) mustEmbedUnimplementedTrickleServer() {}
+func (UnimplementedTrickleServer) testEmbeddedByValue()                 {}
+
+// UnsafeTrickleServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to TrickleServer will
+// result in compilation errors.
+type UnsafeTrickleServer interface {
+	mustEmbedUnimplementedTrickleServer()
+}
+
+func RegisterTrickleServer(s grpc.ServiceRegistrar, srv TrickleServer) {
+	// If the following call panics, it indicates UnimplementedTrickleServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Trickle_ServiceDesc, srv)
+}
+
+func _Trickle_LookAhead_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LookAheadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrickleServer).LookAhead(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trickle_LookAhead_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrickleServer).LookAhead(ctx, req.(*LookAheadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trickle_StoreAhead_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StoreAheadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrickleServer).StoreAhead(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trickle_StoreAhead_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrickleServer).StoreAhead(ctx, req.(*StoreAheadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Trickle_ServiceDesc is the grpc.ServiceDesc for Trickle service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Trickle_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "fermata.v1.Trickle",
+	HandlerType: (*TrickleServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "LookAhead",
+			Handler:    _Trickle_LookAhead_Handler,
+		},
+		{
+			MethodName: "StoreAhead",
+			Handler:    _Trickle_StoreAhead_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "fermata.proto",
+}
