@@ -56,6 +56,13 @@ func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, p
 		return fault.New(fault.Invalid, "console offset %d is too large", req.Offset)
 	}
 	offset := int64(req.Offset)
+	if req.Tail > 0 {
+		end, err := f.Seek(0, io.SeekEnd)
+		if err != nil {
+			return fmt.Errorf("read console of guest %s: %w", req.Guest, err)
+		}
+		offset = max(offset, end-int64(req.Tail))
+	}
 	buf := make([]byte, maxChunk)
 	for ended, pause := false, consolePoll; ; {
 		n, at, err := readKept(f, buf, offset)

@@ -59,6 +59,14 @@ func TestConsole_TakesBoundedRoom(t *testing.T) {
 			t.Errorf("read from %d: %d bytes from %d on, want the newest of %d", from, len(got), first, len(said))
 		}
 	}
+	var tail []byte
+	err = b.agent.ReadConsole(t.Context(), &api.ConsoleRequest{Cluster: "c", Guest: "g1", Tail: 50}, func(c *api.ConsoleChunk) error {
+		tail = append(tail, c.Data...)
+		return nil
+	})
+	if err != nil || !bytes.Equal(tail, said[len(said)-50:]) {
+		t.Errorf("the last 50 bytes: got %d, %v", len(tail), err)
+	}
 }
 
 // spaceOf returns how much space a file takes, in bytes.
