@@ -123,6 +123,8 @@ func (r *Raise) replace(c *store.Cluster, plan Plan) (err error) {
 	}
 	if !r.branches(plan) { // a lineage has only the cluster's own epochs
 		next.Checkpoint = plan.From.Epoch
+	} else {
+		next.Branched = plan.From.String()
 	}
 	c.Replace(next, r.Clock.Now())
 	return nil

@@ -286,6 +286,7 @@ func (c *checkpoint) about(epoch uint64) record.Taken {
 	t.Cluster, t.Epoch, t.Fence, t.Carried = c.cluster.Name, epoch, c.Term.Fence().API(), c.carried
 	t.Label, t.Request, t.Begun, t.Estimate = c.req.GetLabel(), c.req.GetRequestId(), c.begun, c.estimate.Mean
 	t.ChannelsRecorded, t.Cut = !c.req.GetDiscardChannels(), c.options.Cut
+	t.Descent = record.DescentOf(c.cluster, epoch)
 	return t
 }
 

@@ -42,6 +42,7 @@ type Taken struct {
 	Images  []*api.NodeImage // one of each member, checked by CheckImage
 	Carried Carried
 	Adopted []string // guests whose QEMU somebody else has started
+	Descent Descent
 
 	ChannelsRecorded bool
 	Cut              round.Cut
@@ -66,6 +67,8 @@ type summary struct {
 	GuestTimeoutUS uint64 `json:"guest_timeout_us,omitempty"`
 
 	AdoptedOff []string `json:"adopted_off,omitempty"` // adopted guests that have powered off
+
+	Descent
 }
 
 // networks describes the cluster's networks in a manifest.
@@ -87,7 +90,7 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 	if t.Estimate > 0 {
 		m.Stats.TimingsUS[timingEstimate] = micros(t.Estimate)
 	}
-	sum := summary{Cut: t.Cut.String(), Request: t.Request, GuestTimeoutUS: micros(t.GuestTimeout)}
+	sum := summary{Cut: t.Cut.String(), Request: t.Request, GuestTimeoutUS: micros(t.GuestTimeout), Descent: t.Descent}
 	var stops []int64
 	var versions []string
 	for _, image := range t.Images {

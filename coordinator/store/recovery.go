@@ -15,6 +15,8 @@ type Lineage struct {
 	Begun  time.Time `json:"begun,omitzero"` // since when it runs; zero: it does not
 	// First is the epoch of the cluster's first incarnation; 0: unknown.
 	First uint64 `json:"first,omitempty"`
+	// Branched is the ID of the checkpoint of another cluster from which this one descends; empty: none.
+	Branched string `json:"branched,omitempty"`
 }
 
 // Inherited reports whether a checkpoint is one that an earlier cluster of this name has left. Epochs decide, as
@@ -116,6 +118,7 @@ func (c *Cluster) EndIncarnation(now time.Time) {
 type Successor struct {
 	Epoch       uint64
 	Checkpoint  uint64 // from which it is restarted; 0: its guests boot afresh
+	Branched    string // ID of another cluster's checkpoint, from which it is restarted instead
 	Assignments map[string]string
 	Fencing     fencing.Policy
 	Attempt     bool // it counts as an automatic restart
@@ -136,8 +139,11 @@ func (c *Cluster) Replace(next Successor, now time.Time) {
 	if c.Since == 0 {
 		first = next.Epoch
 	}
+	if next.Checkpoint != 0 {
+		next.Branched = c.Lineage.Branched
+	}
 	c.Since, c.Lineage = next.Epoch, c.NextLineage(next.Checkpoint)
-	c.Lineage.First = first
+	c.Lineage.First, c.Lineage.Branched = first, next.Branched
 	c.Incarnation++
 }
 

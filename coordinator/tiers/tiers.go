@@ -70,6 +70,7 @@ func (t *Tiers) taken(c store.Cluster, k tier.Checkpoint) (record.Taken, error) 
 	taken := record.TakenOf(s, c.Spec)
 	taken.Cluster, taken.Epoch, taken.Fence, taken.Begun = c.Name, k.Epoch, t.Term.Fence().API(), k.Begun
 	taken.Label, taken.Request, taken.ChannelsRecorded = k.Label, k.Request, !k.NoChannels
+	taken.Descent = record.DescentOf(c, k.Epoch)
 	if k.Barrier {
 		taken.Cut = round.CutBarrier
 	}
