@@ -55,12 +55,16 @@ func (s State) owner() owner {
 type launched struct{ State }
 
 func (o launched) saving(mon *monitor.Monitor) devstate.Machine {
-	return devstate.Machine{
+	m := devstate.Machine{
 		Monitor: mon, RAMBytes: o.Config.MemoryBytes,
 		Memory:        o.memory(),
 		Configuration: o.Fingerprint.Machine,
 		CheckBlocks:   func([]ramblock.Block) error { return nil },
 	}
+	if o.Fingerprint.Accel == TCG {
+		m.EmulatedCPUs = o.Config.VCPUs
+	}
+	return m
 }
 
 func (o launched) disks(mon *monitor.Monitor) disk.Config {

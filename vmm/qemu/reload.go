@@ -8,7 +8,7 @@ import (
 
 // CanReloadDevices returns an error unless ReloadDevices can load this state. The guest may run.
 func (m *Machine) CanReloadDevices(ctx context.Context, state []byte) error {
-	return devstate.CanReload(ctx, m.devices, state)
+	return devstate.CanReload(ctx, m.devices, m.saver, state)
 }
 
 // ReloadDevices is LoadDevices for a machine that has run, and that Stop has paused. RAM must already hold the memory
@@ -20,6 +20,6 @@ func (m *Machine) ReloadDevices(ctx context.Context, state []byte) error {
 		if err := m.checkStopped(ctx); err != nil {
 			return err
 		}
-		return devstate.Reload(ctx, m.devices, state)
+		return devstate.Reload(ctx, m.devices, m.saver, state)
 	})
 }

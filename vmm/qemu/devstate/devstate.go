@@ -27,6 +27,9 @@ type Machine struct {
 	// the start of a stream. It is empty if QEMU was started with send-configuration=off.
 	Configuration string
 
+	// EmulatedCPUs is the number of vCPUs under TCG, and 0 under KVM. Only Reload needs it.
+	EmulatedCPUs int
+
 	// CheckBlocks returns an error if the machine's RAM blocks have changed unexpectedly.
 	CheckBlocks func(now []ramblock.Block) error
 

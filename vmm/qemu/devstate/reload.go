@@ -19,13 +19,18 @@ import (
 const reloadName = "fermata-state"
 
 // CanReload returns an error unless Reload is possible for a machine and a state. It changes nothing.
-func CanReload(ctx context.Context, m Machine, record []byte) error {
+func CanReload(ctx context.Context, m Machine, saver Saver, record []byte) error {
 	state, err := decodeRecord(record)
 	if err != nil {
 		return err
 	}
-	if state.method != methodXen || len(state.blocks) == 0 {
+	if _, byXen := saver.(*xenSaver); !byXen || state.method != methodXen || len(state.blocks) == 0 {
 		return fmt.Errorf("%w: the checkpoint's device state is of a kind that needs a new QEMU", vmm.ErrUnsupported)
+	}
+	if m.EmulatedCPUs > 0 {
+		if _, err := findCounters(state.stream, m.EmulatedCPUs); err != nil {
+			return err
+		}
 	}
 	// Reload resets the machine, and a reset copies these files into guest memory again (rom_reset in hw/core/loader.c).
 	roms, err := m.Monitor.Human(ctx, "info roms")
@@ -39,13 +44,22 @@ func CanReload(ctx context.Context, m Machine, record []byte) error {
 // stream directly abort on such a machine.
 //
 // On error: the machine may have been reset, and must not run.
-func Reload(ctx context.Context, m Machine, record []byte) (err error) {
+func Reload(ctx context.Context, m Machine, saver Saver, record []byte) (err error) {
 	state, err := decodeRecord(record)
 	if err != nil {
 		return err
 	}
 	if err := m.checkSize(int64(len(state.stream))); err != nil {
 		return err
+	}
+	if m.EmulatedCPUs > 0 {
+		present, err := presentStream(ctx, saver)
+		if err != nil {
+			return fmt.Errorf("read QEMU's clock: %w", err)
+		}
+		if state.stream, err = withTicksOf(state.stream, present, m.EmulatedCPUs); err != nil {
+			return err
+		}
 	}
 	stream, err := m.incomingStream(state.stream, state.blocks)
 	if err != nil {
@@ -69,6 +83,25 @@ func Reload(ctx context.Context, m Machine, record []byte) (err error) {
 	return m.Monitor.Batch(ctx,
 		&qmp.Call{Name: "job-dismiss", Arguments: map[string]string{"id": reloadName}},
 		&qmp.Call{Name: "blockdev-del", Arguments: map[string]string{"node-name": reloadName}})
+}
+
+// presentStream returns the stream of a paused machine, without the cost of reading its firmware.
+func presentStream(ctx context.Context, saver Saver) ([]byte, error) {
+	s, byXen := saver.(*xenSaver)
+	if !byXen { // a migration would leave the disks inactive
+		return nil, vmm.ErrUnsupported
+	}
+	s.ahead = nil
+	if err := s.openFile(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.file.empty(); err != nil {
+		return nil, err
+	}
+	if err := s.Monitor.Batch(ctx, s.saveCall()); err != nil {
+		return nil, err
+	}
+	return s.readStream()
 }
 
 // stateNode is BlockdevOptions for an image in memory.
