@@ -71,7 +71,7 @@ func spare(c store.Cluster, all []prune.Decision) {
 		case d.Keep:
 		case c.Inherited(d.Epoch, d.Created):
 			all[i].Keep, all[i].Why = true, "of an earlier cluster"
-		case c.Tier.Needs(d.Epoch):
+		case c.Tier.Retains(d.Epoch):
 			all[i].Keep, all[i].Why = true, "transient checkpoints build on it"
 		}
 	}

@@ -63,3 +63,13 @@ func TestSpare_UsesEpochsAndNotClocks(t *testing.T) {
 		t.Errorf("kept %s, want %s: an earlier cluster's, that of the rollback, and the newest before it", got, want)
 	}
 }
+
+// The answer to the commit of checkpoint 4 was lost, so transient ones still build on 3.
+func TestSpare_KeepsTheBaseOfFutureTransientCheckpoints(t *testing.T) {
+	var c store.Cluster
+	c.Tier.Base = 3
+	all := []prune.Decision{{Epoch: 2}, {Epoch: 3}, {Epoch: 4, Keep: true}}
+	if spare(c, all); all[0].Keep || !all[1].Keep {
+		t.Errorf("%+v, want only checkpoint 2 to be deleted", all)
+	}
+}

@@ -81,6 +81,9 @@ func (l Ledger) Direct(epoch uint64) Ledger {
 // Restarted notes an incarnation that has begun in epoch since, from the checkpoint origin (0: none). It keeps only the
 // checkpoints that lead to it.
 func (l Ledger) Restarted(since, origin uint64) Ledger {
+	if origin == l.Draining.Epoch { // it must outlast a drain that fails
+		l.Kept = l.All()
+	}
 	_, transient := l.Find(origin)
 	l = l.without(func(c Checkpoint) bool { return !transient || c.Epoch > origin })
 	if l.Draining.Epoch > origin {
@@ -149,11 +152,23 @@ func (l Ledger) Find(epoch uint64) (_ Checkpoint, ok bool) {
 	return l.Kept[i], true
 }
 
-// Needs reports whether a stable checkpoint must stay. That includes all that any later Ledger needs, but for the
-// newest stable checkpoint.
+// All returns the checkpoints from which a cluster can be restarted, the oldest first.
+func (l Ledger) All() []Checkpoint {
+	if _, kept := l.Find(l.Draining.Epoch); kept || l.Draining.Epoch == 0 {
+		return l.Kept
+	}
+	return append([]Checkpoint{l.Draining}, l.Kept...)
+}
+
+// Needs reports whether a stable checkpoint must stay for the transient ones that exist.
 func (l Ledger) Needs(stable uint64) bool {
-	above := func(c Checkpoint) bool { return c.Epoch != 0 && stable >= c.Base }
-	return above(l.Draining) || slices.ContainsFunc(l.Kept, above)
+	return slices.ContainsFunc(l.All(), func(c Checkpoint) bool { return stable >= c.Base })
+}
+
+// Retains reports whether this or a later Ledger may need a stable checkpoint. It serves those who delete without
+// Deleting. Base need not be the newest one: the answer to a direct round's commit may have been lost.
+func (l Ledger) Retains(stable uint64) bool {
+	return l.Needs(stable) || l.Base != 0 && stable >= l.Base
 }
 
 // Deleting notes that a stable checkpoint which is not needed is about to be deleted.

@@ -111,3 +111,10 @@ func TestPartners_ReplaceOnlyALostOne(t *testing.T) {
 		t.Errorf("%v: want a on d as before, and b on c", partners)
 	}
 }
+
+func TestLedger_KeepsAnOvertakenDrainThatARestartHasUsed(t *testing.T) {
+	l := committed(t, committed(t, Ledger{}.Direct(2), 3).BeginDrain(), 4, 5, 6)
+	if all := l.Restarted(7, 3).EndDrain(3).All(); len(all) != 1 || all[0].Epoch != 3 {
+		t.Errorf("%+v, want only the checkpoint of epoch 3", all)
+	}
+}
