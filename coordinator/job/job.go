@@ -102,7 +102,7 @@ func (j *Jobs) bringUp(ctx context.Context, c store.Cluster, a applicant, p oper
 	}
 	ctx = operation.Provided(ctx, heldBy(a.Job))
 	// An earlier attempt may have left guests. They must take no checkpoint while the next steps choose one.
-	if !atRest(c) {
+	if !c.AtRest() {
 		if _, err := j.Operations.Stop(ctx, &api.StopClusterRequest{Name: c.Name}, p); err != nil {
 			return nil, fault.Wrap(fault.Unavailable, err, "stop the guests of an earlier attempt") // a repetition goes on
 		}
@@ -162,11 +162,6 @@ func (j *Jobs) boot(ctx context.Context, c store.Cluster, s *spec.Spec, newest u
 	return j.Operations.Start(ctx, &api.StartClusterRequest{Name: c.Name}, p)
 }
 
-// atRest reports whether a cluster was stopped, as far as its nodes have answered.
-func atRest(c store.Cluster) bool {
-	return !c.ShouldRun() && (c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.State == api.ClusterState_CLUSTER_STATE_BROKEN)
-}
-
 // EndAttempt ends the attempt of the calling job, and waits until its guests have been stopped. It may be repeated.
 func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
 	caller, err := j.caller(ctx, nil)
@@ -201,7 +196,7 @@ func (j *Jobs) awaitRest(ctx context.Context, c store.Cluster) error {
 		if errors.Is(err, store.ErrNotFound) {
 			return true, nil
 		}
-		return atRest(now) || !now.Job.Is(c.Job.API()), err
+		return now.AtRest() || !now.Job.Is(c.Job.API()), err
 	})
 }
 
@@ -213,11 +208,21 @@ func (j *Jobs) leaveTiers(ctx context.Context, c store.Cluster) {
 	if len(c.Tier.Partners) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, tierPatience)
-	defer cancel()
-	if j.awaitRest(ctx, c) == nil {
-		_ = inTurn(ctx, func() error { return j.Operations.Tiers.Empty(ctx, c.Name) }) // the history has the error
+	patience := tierPatience
+	if deadline, ok := ctx.Deadline(); ok { // without an answer, the job would report that its guests still run
+		patience = min(patience, time.Until(deadline)*3/4)
 	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if j.awaitRest(ctx, c) != nil {
+		return
+	}
+	_ = inTurn(ctx, func() error { // the history has the error
+		if now, err := j.Store.Outline(ctx, c.Name); err != nil || !now.Job.Is(c.Job.API()) {
+			return err // the next attempt needs the tiers
+		}
+		return j.Operations.Tiers.Empty(ctx, c.Name)
+	})
 }
 
 // EndJob ends the attempts of a job that began no later than that of req, and returns the name of its cluster.

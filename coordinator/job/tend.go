@@ -41,7 +41,7 @@ func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err er
 			return now.Add(lookEvery), err
 		}
 		return now, j.release(ctx, c, false)
-	case !atRest(c), broken && j.nodesAreBack(c):
+	case !c.AtRest(), broken && j.nodesAreBack(c):
 		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
 	case c.Job.Void:
 		if err := j.discard(ctx, c); err == nil || errors.Is(err, store.ErrNotFound) {
@@ -89,6 +89,11 @@ func (j *Jobs) present(ctx context.Context, c store.Cluster) (bool, error) {
 
 // discard deletes a cluster and its checkpoints. It gives way to other work, and then returns class busy.
 func (j *Jobs) discard(ctx context.Context, c store.Cluster) (err error) {
+	if c.Job.Void { // a drain that runs would leave a checkpoint of finished work to the next job with this key
+		if err := inTurn(ctx, func() error { return j.Operations.Tiers.Empty(ctx, c.Name) }); err != nil {
+			return err
+		}
+	}
 	ctx, giveWay := context.WithCancelCause(ctx)
 	defer giveWay(nil)
 	work := term.Work{Text: "deletion of the cluster of a job", Cluster: c.Name, GiveWay: giveWay}

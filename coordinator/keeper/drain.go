@@ -34,8 +34,7 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		w.begin(w.cluster, transientDuty, false)
 		w.mu.Unlock()
 	}
-	leaves := len(c.Tier.Partners) > 0 && !c.ShouldRun() && w.Term.Claimed(w.cluster) == "" &&
-		(c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.State == api.ClusterState_CLUSTER_STATE_BROKEN)
+	leaves := len(c.Tier.Partners) > 0 && c.AtRest() && w.Term.Claimed(w.cluster) == ""
 	if !leaves && c.Tier.Draining.Epoch == 0 && (!c.Tier.Urgent || len(c.Tier.Kept) == 0) {
 		return time.Time{}, nil
 	}

@@ -61,6 +61,11 @@ func (c Cluster) ShouldRun() bool {
 	return c.Desired == running || c.Desired == api.ClusterState_CLUSTER_STATE_UNSPECIFIED && c.State == running
 }
 
+// AtRest reports whether the cluster was stopped, as far as its nodes have answered.
+func (c Cluster) AtRest() bool {
+	return !c.ShouldRun() && (c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.State == api.ClusterState_CLUSTER_STATE_BROKEN)
+}
+
 // Recovery is what a leader needs to continue the recovery that the leader before it began.
 type Recovery struct {
 	Attempts int       `json:"attempts,omitempty"` // automatic restarts in a row
