@@ -83,16 +83,6 @@ func (o *conditional) confirm(ctx context.Context) (err error) {
 	return nil
 }
 
-func (o *conditional) run(ctx context.Context) (*api.Event, error) {
-	result, err := o.restart.run(ctx)
-	if err == nil && o.up.Automatic {
-		noticed := o.found.Recovery.Noticed
-		lost := min(noticed.Sub(o.source.taken), noticed.Sub(o.found.Lineage.Begun)) // it may have run from this checkpoint
-		result.GetRestart().LostWorkMs = uint64(max(lost, 0).Milliseconds())
-	}
-	return result, err
-}
-
 // TakeAutomatic takes a checkpoint that no operator has asked for. It gives way to operators'
 // commands.
 //

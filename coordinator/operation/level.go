@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/outside"
 	"fermata/protocol/tier"
 )
 
@@ -26,7 +27,7 @@ const crashesAgain = time.Minute
 // has both levels counts as stable, because the tiers are about to drop it.
 func (s *search) addTransient(c store.Cluster, stable []uint64) []uint64 {
 	s.transient = map[uint64]tier.Checkpoint{}
-	for _, k := range c.Tier.Kept {
+	for _, k := range c.Tier.All() {
 		if !slices.Contains(stable, k.Epoch) {
 			s.transient[k.Epoch], stable = k, append(stable, k.Epoch)
 		}
@@ -50,11 +51,12 @@ func (s *search) passOver() {
 
 // doomed returns the checkpoint from which the last recovery has restarted a cluster, if that seems to contain the
 // cause of the failure, and otherwise 0. Transient checkpoints follow each other so closely that this is likely.
+// A cluster whose frames wait until they are durable has been promised that no recovery undoes them.
 func (r *Runner) doomed(c store.Cluster) uint64 {
 	s, err := spec.Stored(c.Name, c.Spec)
 	lost := slices.ContainsFunc(c.AssignedNodes(), func(node string) bool { return r.Nodes.Lost(node) != nil })
-	if err != nil || s.Policies.Checkpoint.Transient == spec.Never || lost || c.Recovery.Attempts == 0 ||
-		c.Lineage.Begun.IsZero() || c.Recovery.Noticed.Sub(c.Lineage.Begun) > crashesAgain {
+	if err != nil || s.Policies.Checkpoint.Transient == spec.Never || s.Has(outside.Hold) || lost ||
+		c.Recovery.Attempts == 0 || c.Lineage.Begun.IsZero() || c.Recovery.Noticed.Sub(c.Lineage.Begun) > crashesAgain {
 		return 0
 	}
 	return c.Lineage.Origin
@@ -115,10 +117,11 @@ func (r *restart) findParts(ctx context.Context, k tier.Checkpoint) (*tiers.Foun
 	return r.Tiers.Find(ctx, c, k, ask)
 }
 
-// lostWork returns for how long the guests of a cluster with transient checkpoints have run beyond one, at most.
+// lostWork returns for how long the guests have run beyond a checkpoint, at most. They may have begun from it. An
+// operator's restart reports that only if the cluster has transient checkpoints.
 func (s *search) lostWork(taken, now time.Time) time.Duration {
 	c := s.record
-	if len(c.Tier.Partners) == 0 || c.Lineage.Begun.IsZero() {
+	if !s.up.Automatic && (len(c.Tier.Partners) == 0 || c.Lineage.Begun.IsZero()) {
 		return 0
 	}
 	if c.Recovery.Phase != store.Healthy {
@@ -129,7 +132,11 @@ func (s *search) lostWork(taken, now time.Time) time.Duration {
 
 // releaseStable makes sure that no transient checkpoint needs a stable one that is about to be deleted.
 func (r *Runner) releaseStable(ctx context.Context, cluster string, epoch uint64) error {
-	err := r.Term.Surely(ctx, func(ctx context.Context) error {
+	c, err := r.Store.Outline(ctx, cluster)
+	if err == nil && !c.Tier.Retains(epoch) {
+		return nil
+	}
+	err = r.Term.Surely(ctx, func(ctx context.Context) error {
 		return r.Store.UpdateCluster(ctx, r.Term.Fence(), cluster, func(c *store.Cluster) error {
 			id := manifest.Round{Cluster: cluster, Epoch: epoch}
 			if _, transient := c.Tier.Find(epoch); transient {

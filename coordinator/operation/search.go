@@ -45,7 +45,7 @@ func (s *search) list(ctx context.Context) (err error) {
 		}
 	}
 	var all []uint64
-	if _, transient := s.record.Tier.Find(s.named); transient || s.named == 0 {
+	if s.named == 0 || len(s.record.Tier.All()) > 0 {
 		if all, err = s.up.Archive.Epochs(ctx, s.cluster); err != nil {
 			return err
 		}
@@ -62,11 +62,8 @@ func (s *search) list(ctx context.Context) (err error) {
 	if !s.up.Automatic && !s.ofThisRun && s.oldest == 0 { // only a person may return to a state that was left
 		return nil
 	}
-	c, err := s.up.Store.Cluster(ctx, s.cluster)
-	if err != nil {
-		return err
-	}
-	if s.left = slices.DeleteFunc(s.left, func(epoch uint64) bool { return !c.Continues(epoch) }); len(s.left) == 0 {
+	s.left = slices.DeleteFunc(s.left, func(epoch uint64) bool { return !s.record.Continues(epoch) })
+	if len(s.left) == 0 {
 		return fault.New(fault.NotFound, "cluster %s has %w of its present run", s.cluster, recovery.ErrNoCheckpoint)
 	}
 	s.passOver()

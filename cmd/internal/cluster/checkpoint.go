@@ -154,11 +154,15 @@ func (o *operator) takeCheckpoint(ctx context.Context, req *api.CheckpointReques
 		if err != nil {
 			return err
 		}
-		if event.GetCheckpoint() == nil {
-			return wrongResult(event)
-		}
-		return o.Print(view.OfCheckpoint(event.GetCheckpoint()))
+		return o.printCheckpoint(event)
 	})
+}
+
+func (o *operator) printCheckpoint(result *api.Event) error {
+	if result.GetCheckpoint() == nil {
+		return wrongResult(result)
+	}
+	return o.Print(view.OfCheckpoint(result.GetCheckpoint()))
 }
 
 // cancelBudget limits the time to ask the coordinator to abort a checkpoint. If the

@@ -8,7 +8,6 @@ import (
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
-	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
 )
 
@@ -31,10 +30,7 @@ until it is durable. The guests are not paused, and transient checkpoints go on.
 				if err != nil {
 					return err
 				}
-				if event.GetCheckpoint() == nil {
-					return wrongResult(event)
-				}
-				return o.Print(view.OfCheckpoint(event.GetCheckpoint()))
+				return o.printCheckpoint(event)
 			})
 		},
 	})
