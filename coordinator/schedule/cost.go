@@ -27,7 +27,7 @@ func Cost(c store.Cluster, s *spec.Spec, full bool) store.Estimate {
 		return withUndrained(e, c)
 	}
 	if e := c.Checkpoints.Full; e.Mean > 0 {
-		return e
+		return withUndrained(e, c) // the guests may have been empty then
 	}
 	var most uint64
 	memory := map[string]uint64{} // by node

@@ -56,10 +56,16 @@ func Interval(s spec.Schedule, cost time.Duration) time.Duration {
 // A mean time between failures that is learnt begins as spec.DefaultMTBF, as if the cluster had once failed
 // after that time.
 func IntervalOf(s spec.Schedule, c store.Cluster, now time.Time) time.Duration {
-	if s.MTBF = mtbfOf(s, c, now); s.Transient != spec.Never && c.Tier.Unprotected == "" {
-		s.MTBF *= severeShare
+	s.MTBF = mtbfOf(s, c, now)
+	alone := stableInterval(s, c.Checkpoints)
+	if s.Transient == spec.Never || c.Tier.Unprotected != "" || TransientInterval(s, c, now) >= alone {
+		return alone
 	}
-	k := c.Checkpoints
+	s.MTBF *= severeShare // transient checkpoints cover the other failures
+	return stableInterval(s, c.Checkpoints)
+}
+
+func stableInterval(s spec.Schedule, k store.Checkpoints) time.Duration {
 	if k.Lost <= 0 {
 		return Interval(s, k.Cost)
 	}

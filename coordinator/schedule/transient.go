@@ -22,7 +22,13 @@ func TransientInterval(s spec.Schedule, c store.Cluster, now time.Time) time.Dur
 	if cost <= 0 {
 		cost = presumedTransientCost
 	}
-	return Interval(spec.Schedule{Every: s.Transient, MTBF: mtbfOf(s, c, now)}, cost)
+	s.MTBF = mtbfOf(s, c, now)
+	best := Interval(spec.Schedule{Every: s.Transient, MTBF: s.MTBF}, cost)
+	// The cost is a duration, of which the guests lose only a part. So the formula may leave no room between two drains.
+	if stable := stableInterval(s, c.Checkpoints); s.Transient == spec.Auto && stable > 0 {
+		return min(best, stable/2)
+	}
+	return best
 }
 
 // mtbfOf returns the mean time between all failures of a cluster.
@@ -39,10 +45,14 @@ func Undrained(c store.Cluster) uint64 {
 	return newest.TierBytes
 }
 
-// withUndrained adds the time for which a direct checkpoint stores what is only in the tiers.
+// withUndrained adds the time for which a direct checkpoint stores what is only in the tiers. A full checkpoint shows
+// whether the repository is slower than presumed. It cannot show the opposite, because it skips zeros.
 func withUndrained(e store.Estimate, c store.Cluster) store.Estimate {
 	if newest, ok := c.Tier.Newest(); ok {
-		e.Mean += time.Duration(float64(newest.TierBytes) / float64(newest.Parts) / presumedRate * float64(time.Second))
+		bytes := float64(newest.TierBytes)
+		presumed := bytes / float64(newest.Parts) / presumedRate * float64(time.Second)
+		measured := min(bytes/float64(max(newest.RawBytes, 1)), 1) * float64(c.Checkpoints.Full.Mean)
+		e.Mean += time.Duration(max(presumed, measured))
 	}
 	return e
 }
