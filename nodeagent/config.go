@@ -241,6 +241,13 @@ func (c *Config) Validate() error {
 		}
 	}
 	errs = append(errs, c.checkMemory(), c.Gateway.Validate(), c.Tier.Validate())
+	for _, other := range []struct{ name, dir string }{
+		{"state_dir", c.StateDir}, {"memory_dir", c.MemoryDir}, {"repository", c.Repository.Dir},
+	} {
+		if c.Tier.Dir != "" && filepath.Clean(c.Tier.Dir) == filepath.Clean(other.dir) {
+			errs = append(errs, fmt.Errorf("tier.dir: must differ from %s, because nothing else may use it", other.name))
+		}
+	}
 	if err := c.GuestMemory.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("guest_memory: %w", err))
 	}

@@ -20,9 +20,11 @@ func (c *checks) tier(f config.Agent) {
 		return
 	}
 	problems := []error{writable(t.Dir)}
-	if info, err := os.Lstat(t.Dir); err == nil && (!info.IsDir() || info.Mode().Perm()&0o022 != 0) {
+	var dir unix.Stat_t
+	if unix.Lstat(t.Dir, &dir) == nil &&
+		(dir.Mode&unix.S_IFMT != unix.S_IFDIR || dir.Mode&0o022 != 0 || int(dir.Uid) != os.Geteuid()) {
 		problems = append(problems, problem("name a directory that does not exist yet",
-			"%s is not a directory that only its owner can write to", t.Dir))
+			"%s is not a directory that only user %d can write to", t.Dir, os.Geteuid()))
 	}
 	st := fileSystemOf(t.Dir)
 	if size := int64(st.Blocks) * st.Bsize >> 20; size > 0 && size < t.SizeMiB {
