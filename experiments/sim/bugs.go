@@ -64,7 +64,7 @@ func buildWithBugs(ctx context.Context, dir string) (string, error) {
 // mutate applies the edits of all bugs. It returns the changed and new files by their paths.
 func mutate(root string) (map[string]string, error) {
 	files := map[string]string{}
-	for _, b := range slices.Concat(roundBugs, supervisionBugs) {
+	for _, b := range slices.Concat(roundBugs, supervisionBugs, tierBugs) {
 		for _, e := range b.edits {
 			path := filepath.Join(root, e.file)
 			if files[path] == "" {
@@ -96,6 +96,7 @@ var shortcuts = map[string]int{
 	"count a lease from the arrival of the answer":                         199,
 	"forget the policy of a replaced incarnation":                          3316,
 	"overlook a registration that is on its way":                           4613,
+	"never restart from a drain that newer rounds have overtaken":          324,
 }
 
 // hunt runs the seeds of a world in the program of buildWithBugs, until one shows the bug. It returns

@@ -1,8 +1,8 @@
 // Command sim runs Fermata's decisions through thousands of simulated schedules with faults, and checks
 // invariants after every step. It then shows that it would notice mistakes: it finds deliberate bugs.
 //
-// Each seed has a schedule in two worlds. One has the steps of checkpoint rounds (package roundsim), the other
-// what happens between them (package supervision).
+// Each seed has a schedule in three worlds: the steps of checkpoint rounds (package roundsim), what happens between
+// them (package supervision), and transient checkpoints (package tiers).
 package main
 
 import (
@@ -17,6 +17,7 @@ import (
 
 	"fermata/experiments/result"
 	"fermata/experiments/sim/supervision"
+	"fermata/experiments/sim/tiers"
 	"fermata/protocol/round/roundsim"
 )
 
@@ -58,6 +59,18 @@ var worlds = []world{
 			return plan.String(), err
 		},
 	},
+	{
+		name: "tiers", bugs: tierBugs,
+		run: func(seed uint64) (int, error) {
+			stats, err := tiers.Run(tiers.Storm(seed))
+			return stats.Steps, err
+		},
+		shrink: func(seed uint64) (string, error) {
+			plan := tiers.Shrink(tiers.Storm(seed))
+			_, err := tiers.Run(plan)
+			return plan.String(), err
+		},
+	},
 }
 
 type options struct {
@@ -72,7 +85,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	fs.BoolVar(&o.quick, "quick", false, "run only 300 seeds without bugs, and as many with each bug as it takes")
-	only := fs.String("world", "", "run only this `world`: rounds or supervision")
+	only := fs.String("world", "", "run only this `world`: rounds, supervision or tiers")
 	replay := fs.Int("seed", 0, "run only this seed, without bugs; if it fails, shrink it and print its log")
 	fs.IntVar(&o.seeds, "seeds", defaultSeeds, "number of seeds")
 	fs.BoolVar(&o.bugs, "bugs", true, "also look for the deliberate bugs")
@@ -87,7 +100,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		o.worlds = slices.DeleteFunc(slices.Clone(worlds), func(w world) bool { return *only != "" && w.name != *only })
 		if len(o.worlds) == 0 || o.seeds < 1 {
-			return errors.New("-world must be rounds or supervision, and -seeds at least 1")
+			return errors.New("-world must be rounds, supervision or tiers, and -seeds at least 1")
 		}
 		return nil
 	})

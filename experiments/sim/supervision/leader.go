@@ -52,9 +52,9 @@ func (w *world) elect() {
 		heard: map[*node]time.Duration{}, created: map[*node]time.Duration{}, lost: map[string]error{},
 	}
 	w.leader, l.begun = l, l.clock.read()
-	w.logf("a new term begins")
+	w.Logf("a new term begins")
 	for _, duty := range []func(sleeper){l.supervise, l.checkpoint} {
-		w.spawn(func(sleep sleeper) { duty(l.whileLeading(sleep)) })
+		w.Spawn(func(sleep sleeper) { duty(l.whileLeading(sleep)) })
 	}
 }
 
@@ -148,7 +148,7 @@ func (l *leader) obey(sleep sleeper, command Fault) {
 			_ = l.restart(sleep, from, false, false) // the operator does not try again
 		}
 	case command.Kind == Stop && !slices.ContainsFunc(w.nodes, func(n *node) bool { return !n.answers() }):
-		w.logf("the cluster is stopped")
+		w.Logf("the cluster is stopped")
 		w.cluster.State, w.cluster.Desired, w.cluster.Recovery = stopped, stopped, store.Recovery{}
 		for _, n := range w.nodes {
 			n.destroy(w.cluster.Since + 1)
@@ -164,7 +164,7 @@ func (l *leader) recover(sleep sleeper) {
 	}
 	d := recovery.Decide(w.cluster, &w.spec, f, l.now())
 	if d.Record.Phase != w.cluster.Recovery.Phase {
-		w.logf("recovery: %q: %s; %s", d.Record.Phase, d.Record.Failure, d.Record.Reason)
+		w.Logf("recovery: %q: %s; %s", d.Record.Phase, d.Record.Failure, d.Record.Reason)
 	}
 	if w.cluster.Recovery = d.Record; !d.Restart {
 		return
@@ -207,7 +207,7 @@ func (l *leader) restart(sleep sleeper, from *checkpoint, automatic, attempt boo
 		Epoch: w.cluster.Epoch, Checkpoint: from.epoch, Assignments: place(usable), Fencing: w.spec.Policies.Fencing(), Attempt: attempt,
 	}, l.now())
 	c := w.cluster
-	w.logf("epoch %d begins from checkpoint %d: %v, fence %s", c.Since, from.epoch, c.Assignments, c.Fencing)
+	w.Logf("epoch %d begins from checkpoint %d: %v, fence %s", c.Since, from.epoch, c.Assignments, c.Fencing)
 
 	hosts := usable[:min(len(usable), len(guestNames))]
 	unended := l.call(sleep, usable, func(n *node) { n.destroy(c.Since) })
@@ -233,7 +233,7 @@ func (l *leader) restart(sleep sleeper, from *checkpoint, automatic, attempt boo
 	case !sleep(0):
 		return errBusy
 	case !raised:
-		w.logf("the restart has failed")
+		w.Logf("the restart has failed")
 		w.cluster.State, w.truth.failed = api.ClusterState_CLUSTER_STATE_BROKEN, spec.AllCauses
 		return errLost
 	}
@@ -290,7 +290,7 @@ func (l *leader) take(sleep sleeper) {
 		w.truth.tried = w.now
 	default:
 		taken := &checkpoint{epoch: c.Epoch, parent: w.truth.head, intact: !w.has(LyingDisk, nil)}
-		w.logf("checkpoint %d is committed; intact: %t", taken.epoch, taken.intact)
+		w.Logf("checkpoint %d is committed; intact: %t", taken.epoch, taken.intact)
 		w.checkpoints, w.cluster.Checkpoints = append(w.checkpoints, taken), w.cluster.Checkpoints.Taken(begun, cost)
 		w.truth.head, w.truth.taken, w.truth.row = taken, began, 0
 		w.stats.Checkpoints++

@@ -112,7 +112,7 @@ func (n *node) cover(g *guest) {
 	begun, ttl := g.begun, n.w.plan.Lease
 	for _, age := range []time.Duration{ttl * 2 / 3, ttl, 3 * ttl} { // at the first, nothing must happen yet
 		if left := begun + age - n.clock.read(); left > 0 && g.policy != fencing.Off {
-			n.w.after(n.clock.real(left)+n.w.some(fencing.Reaction*9/10), func() {
+			n.w.After(n.clock.real(left)+n.w.some(fencing.Reaction*9/10), func() {
 				if g.begun == begun {
 					n.fence(g)
 				}
@@ -127,7 +127,7 @@ func (n *node) fence(g *guest) {
 	if state == g.fenced || g.dead {
 		return
 	}
-	n.w.logf("%s: guest %s of epoch %d is %s", n.name, g.name, g.epoch, []string{"connected", "isolated", "ended"}[state])
+	n.w.Logf("%s: guest %s of epoch %d is %s", n.name, g.name, g.epoch, []string{"connected", "isolated", "ended"}[state])
 	n.w.checkFencing(g, state, age)
 	if g.fenced = state; state == fencing.Ended {
 		n.w.end(g, spec.GuestExited)
@@ -150,7 +150,7 @@ func (n *node) release(epoch uint64) {
 		g.released = g.released || g.epoch == epoch
 	}
 	if n.w.has(Poison, nil) {
-		n.w.after(n.w.some(n.w.plan.Lease/4), func() { n.endGuest(api.GuestEnding_GUEST_ENDING_PANICKED) })
+		n.w.After(n.w.some(n.w.plan.Lease/4), func() { n.endGuest(api.GuestEnding_GUEST_ENDING_PANICKED) })
 	}
 }
 

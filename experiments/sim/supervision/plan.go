@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/spec"
+	"fermata/experiments/sim/timeline"
 )
 
 // Plan determines a run.
@@ -90,13 +91,11 @@ func Storm(seed uint64) Plan {
 //
 // Preconditions: the run of p fails.
 func Shrink(p Plan) Plan {
-	for i := 0; i < len(p.Faults); i++ {
-		smaller := p
-		smaller.Faults = slices.Delete(slices.Clone(p.Faults), i, i+1)
-		if _, err := Run(smaller); err != nil {
-			p, i = smaller, -1
-		}
-	}
+	p.Faults = timeline.Shrink(p.Faults, func(fewer []Fault) bool {
+		p.Faults = fewer
+		_, err := Run(p)
+		return err != nil
+	})
 	return p
 }
 

@@ -8,16 +8,13 @@
 package supervision
 
 import (
-	"cmp"
 	"fmt"
-	"iter"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/experiments/sim/timeline"
 	"fermata/protocol/api"
 )
 
@@ -27,28 +24,20 @@ type Stats struct{ Steps, Checkpoints, Recoveries, Isolations int }
 // Run simulates one run. It returns an error for the first violation of an invariant, with the end of the log.
 func Run(p Plan) (Stats, error) {
 	w := newWorld(p)
-	defer func() {
-		for _, proc := range w.processes {
-			proc.stop()
-		}
-	}()
+	defer w.Stop()
 	for w.err == nil && !w.settled() {
 		w.step()
 	}
-	if w.err != nil {
-		return w.stats, fmt.Errorf("seed %d, time %s: %w\n%s", p.Seed, w.now.Round(time.Millisecond), w.err, strings.Join(w.log[max(len(w.log)-40, 0):], "\n"))
-	}
-	return w.stats, nil
+	return w.stats, w.Explain(p.Seed, w.err)
 }
 
 type world struct {
-	plan      Plan
-	rng       *rand.Rand
-	now       time.Duration
-	processes []*process // that sleep; the next to wake is last
-	err       error
-	log       []string
-	stats     Stats
+	timeline.Timeline
+	plan  Plan
+	rng   *rand.Rand
+	now   time.Duration
+	err   error
+	stats Stats
 
 	nodes       []*node
 	leader      *leader // nil: none leads
@@ -84,7 +73,7 @@ func newWorld(p Plan) *world {
 	for i := range p.Nodes {
 		n := &node{w: w, name: fmt.Sprint("n", i+1), clock: w.newClock()}
 		w.nodes = append(w.nodes, n)
-		w.spawn(n.heartbeats)
+		w.Spawn(n.heartbeats)
 	}
 	w.cluster.Replace(store.Successor{Epoch: 1, Assignments: place(w.nodes), Fencing: p.Policies.Fencing()}, time.Time{})
 	w.cluster.Raised(false, time.Time{})
@@ -98,7 +87,7 @@ func newWorld(p Plan) *world {
 	w.elect()
 	for _, f := range p.Faults {
 		w.calmFrom = max(w.calmFrom, f.At+f.For)
-		w.after(f.At, func() { w.strike(f) })
+		w.After(f.At, func() { w.strike(f) })
 	}
 	return w
 }
@@ -114,7 +103,7 @@ func place(nodes []*node) map[string]string {
 
 func (w *world) strike(f Fault) {
 	n := w.nodes[f.Node]
-	w.logf("fault: %s (%s, for %s)", f.Kind, n.name, f.For)
+	w.Logf("fault: %s (%s, for %s)", f.Kind, n.name, f.For)
 	last := func(n *node) { w.lasts[hit{f.Kind, n}] = max(w.lasts[hit{f.Kind, n}], w.now+f.For) }
 	switch f.Kind {
 	case CutOff, Deaf, SlowNetwork:
@@ -125,7 +114,7 @@ func (w *world) strike(f Fault) {
 	case LeaderLoss:
 		last(nil)
 		w.leader = nil
-		w.after(f.For, w.elect)
+		w.After(f.For, w.elect)
 	case GuestExit:
 		n.endGuest(api.GuestEnding_GUEST_ENDING_UNSPECIFIED)
 	case GuestPanic:
@@ -144,10 +133,6 @@ func (w *world) some(most time.Duration) time.Duration {
 	return 1 + time.Duration(w.rng.Int64N(int64(most)))
 }
 
-func (w *world) logf(format string, args ...any) {
-	w.log = append(w.log, fmt.Sprintf("%10.3f ", w.now.Seconds())+fmt.Sprintf(format, args...))
-}
-
 // clock is a monotonic clock. Two of them differ in speed by at most 1.9 %.
 type clock struct {
 	w     *world
@@ -162,42 +147,12 @@ func (c clock) read() time.Duration { return time.Hour + time.Duration(float64(c
 // real returns how long a duration of this clock really takes.
 func (c clock) real(d time.Duration) time.Duration { return time.Duration(float64(d)/c.speed) + 2 }
 
-// process is a coroutine. Only one runs at a time, until it sleeps.
-type process struct {
-	wakes time.Duration
-	next  func() (time.Duration, bool)
-	stop  func()
-}
-
-// sleeper lets a process sleep. If it returns false, the process must end without any further effect.
-type sleeper func(time.Duration) bool
-
-func (w *world) spawn(body func(sleep sleeper)) {
-	p := &process{}
-	p.next, p.stop = iter.Pull(func(yield func(time.Duration) bool) { body(yield) })
-	w.wakeIn(p, 0)
-}
-
-func (w *world) after(d time.Duration, do func()) {
-	w.wakeIn(&process{stop: func() {}, next: func() (time.Duration, bool) {
-		do()
-		return 0, false
-	}}, d)
-}
-
-func (w *world) wakeIn(p *process, d time.Duration) {
-	p.wakes = w.now + max(d, 0)
-	i, _ := slices.BinarySearchFunc(w.processes, p.wakes, func(o *process, t time.Duration) int { return cmp.Compare(t, o.wakes) })
-	w.processes = slices.Insert(w.processes, i, p)
-}
+type sleeper = timeline.Sleeper
 
 // step runs the next process, and checks the invariants.
 func (w *world) step() {
-	p := w.processes[len(w.processes)-1]
-	w.processes, w.now = w.processes[:len(w.processes)-1], p.wakes
-	if d, sleeps := p.next(); sleeps {
-		w.wakeIn(p, d)
-	}
+	w.now = w.Next()
+	w.Step()
 	w.stats.Steps++
 	w.checkFenced()
 }
