@@ -158,4 +158,21 @@
 // Each phase counts its budget from its own beginning, and prepare from the last progress of a member. The Lead's
 // cut budget must exceed that of the members. A member's silence budget must exceed the Lead's prepare and cut
 // budgets, which a coordinator checks when it starts.
+//
+// # Disks that hang (I6)
+//
+// Before it closes a guest's gate, the member checks the guest's disks. Every disk that the guest writes to must answer
+// a flush, and every virtio disk with pending requests must answer one of them, within half of the pause budget.
+// Otherwise the member fails the round and does not stop the guest.
+//
+// The check misses a disk that begins to hang later, and a single request that hangs while the disk answers others. For
+// adopted guests, it also misses requests to disks that are not virtio. After the stop, the member flushes the disks
+// again, because QEMU does not report whether the flush of the stop failed.
+//
+// # Excluded memory (I18)
+//
+// The agent first makes new ranges durable, then puts them into effect, then answers the guest. The cut looks up the
+// ranges after the guest has stopped. So it reads nothing that the guest wrote there after the answer. An earlier cut
+// may still read the memory, but gets the contents at its own instant. Memory whose exclusion has changed counts as
+// written. An image lists the registered ranges, and a restart begins with that list.
 package round
