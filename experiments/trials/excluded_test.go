@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/imageio/manifest"
+	"fermata/protocol/api"
 	"fermata/protocol/guestport"
 )
 
@@ -38,7 +40,7 @@ const registers = 16
 // excludes it from checkpoints with fermata-guest. The second does not, and so shows that the
 // search finds the secret.
 func TestExcludedMemory_IsInNoCheckpoint(t *testing.T) {
-	r := newRig(t, 2)
+	r := newTierRig(t, 2, 512)
 	r.app.Work = guests.RunSecret
 	r.app.Secret = guests.Secret{Pages: 8, Told: true}
 	r.extra = "  guest_tool: true\n"
@@ -48,7 +50,7 @@ func TestExcludedMemory_IsInNoCheckpoint(t *testing.T) {
 		at := strings.LastIndex(s, "fermata.secret=8,1")
 		return s[:at] + "fermata.secret=8,0" + s[at+len("fermata.secret=8,0"):]
 	}))
-	r.must(nil, "cluster", "start", r.cluster)
+	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1,g2=n2")
 	// await waits until each guest has printed a line for which is returns true.
 	await := func(what string, is func(guest string, line any) bool) {
 		t.Helper()
@@ -80,6 +82,16 @@ func TestExcludedMemory_IsInNoCheckpoint(t *testing.T) {
 			t.Errorf("%s (mode %s): words of the secret by guest: %v", last.ID, mode, found)
 		}
 	}
+	// Each tier has all pages of both guests, and the packs of two nodes share nothing.
+	r.taken(api.LevelTransient, "checkpoint", "--transient", "--full")
+	var sample []byte
+	for i := range uint64(2 * registers) {
+		sample = binary.LittleEndian.AppendUint64(sample, guests.SecretWord(1024+i))
+	}
+	if copies := bytes.Count(r.tierContents("n1"), sample); copies != 1 {
+		t.Errorf("the secret is %d times in a tier, want only that of %s", copies, silent)
+	}
+	last.ID = r.transient()
 	r.must(nil, "rollback", r.cluster, "--from", last.ID)
 	r.ticking(stepBudget)
 	// The excluded memory is zero after a restart, and the guest is told so.
@@ -105,6 +117,9 @@ func TestExcludedMemory_IsInNoCheckpoint(t *testing.T) {
 		}
 		return guest == silent
 	})
+	if found := r.secretWords(r.drain()); found[told] > registers || found[silent] < r.app.Secret.Pages*512 {
+		t.Errorf("after a drain: words of the secret by guest: %v", found)
+	}
 	again := r.checkpoint()
 	if found := r.secretWords(again.ID); found[told] > registers || found[silent] < r.app.Secret.Pages*512 {
 		t.Errorf("after a restart: words of the secret by guest: %v", found)

@@ -87,7 +87,7 @@ func TestTier_IsPlainWithoutAKey(t *testing.T) {
 	}
 	newest := r.tierStatus().GetNewestId()
 	r.must(nil, "cluster", "stop", r.cluster)
-	r.until("empty tiers", func() bool { return len(r.tierContents("n1"))+len(r.tierContents("n2")) == 0 })
+	r.awaitEmptyTiers()
 	r.must(nil, "checkpoints", "verify", newest)
 }
 
