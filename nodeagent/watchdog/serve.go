@@ -150,7 +150,7 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 			case requests != nil: // the agent may still pause the guest, so keep the hold
 			case h.err == nil:
 				delete(holds, h.key)
-			case time.Now().After(end):
+			case time.Now().After(end), hasEnded(h.err):
 				delete(holds, h.key)
 				lost = append(lost, h.err)
 			}
@@ -161,6 +161,12 @@ func Serve(ctx context.Context, r io.Reader, rescue Rescue) error {
 		}
 	}
 	return errors.Join(append(lost, <-readErr)...)
+}
+
+// hasEnded reports whether an attempt has failed because no QEMU listens any more. A further attempt could reach the
+// guest's next QEMU, which has the same socket, and let it run before it is restored.
+func hasEnded(err error) bool {
+	return errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ENOENT)
 }
 
 // missesWithin returns after how many checks the agent counts as hanging, if guests may wait for it for budget. One

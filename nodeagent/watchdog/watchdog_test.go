@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/protocol/mustrun"
+	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
 )
 
@@ -94,6 +95,27 @@ func TestServe_ResumesAtDeadlineWhenAgentHangs(t *testing.T) {
 			t.Error("the guest was not resumed after its deadline")
 		}
 	})
+}
+
+func TestServe_LeavesTheNextQEMUOfAGuestAlone(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := unix.Mknod("stale", unix.S_IFSOCK|0o600, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, socket := range []string{"stale", "removed"} {
+		var requests strings.Builder
+		send(t, &requests, request{Do: doHold, Budget: time.Hour, FD: -1, Socket: socket})
+		attempts := 0
+		err := Serve(t.Context(), strings.NewReader(requests.String()), Rescue{Resume: func(ctx context.Context, socket string) (err error) {
+			if attempts++; attempts == 1 {
+				_, err = qmp.Dial(ctx, socket)
+			}
+			return err
+		}})
+		if attempts != 1 || err == nil {
+			t.Errorf("%s socket: %d attempts, %v; want one that fails", socket, attempts, err)
+		}
+	}
 }
 
 func TestMissesWithin(t *testing.T) {
