@@ -4,6 +4,9 @@
 //
 // The goroutine of Run owns the Lead. Calls to nodes and to the repository run on other
 // goroutines, which send functions to the owner for execution.
+//
+// A round gives up on a node after ten seconds without a connection. An agent restarts within that time, and
+// a longer outage will hardly end within the round's budget.
 package rounds
 
 import (

@@ -3,6 +3,9 @@
 // Every change is made in a term and carries its fence, so that the store and the agents
 // refuse the changes of a deposed leader. A term also admits work: one operation per
 // cluster at a time, and no deletion of its checkpoints while they are in use.
+//
+// A command aborts an automatic checkpoint in its way. A script must not fail or wait because of something
+// that nobody asked for.
 package term
 
 import (

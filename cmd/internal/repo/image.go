@@ -96,7 +96,8 @@ Zeros take no space, and data that the repository has is not stored again. If
 the command is interrupted, run it again, or use "fermata image remove".
 
 Backing files are read only with --format qcow2. Give that only for an image
-that you trust, because it can name any file of this machine.`,
+that you trust, because it can name any file of this machine. A guest can write
+a qcow2 header to its raw disk.`,
 		Example: "  fermata image add debian debian-12-generic-amd64.qcow2",
 		Args:    verb.Names("NAME", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -21,6 +21,8 @@
 //
 // Every write is one transaction. It checks that the leader's key still matches the fence, and
 // that no record on which the write is based has changed. Every read is linearizable.
+//
+// The leader compacts an etcd that it has to itself, because it cannot query how etcd is configured.
 package etcdstore
 
 import (
