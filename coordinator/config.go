@@ -33,6 +33,9 @@ type Config struct {
 	// address such as 0.0.0.0, which nobody can dial, this machine's name replaces the
 	// host.
 	Advertise string
+	// WebListen is host:port for browsers that have a certificate. Default: the web page is only served through the
+	// call Browse.
+	WebListen string
 
 	Identity  *identity.Identity // required unless Plaintext
 	Plaintext bool               // no TLS; loopback addresses and unix sockets only
@@ -162,7 +165,7 @@ func (c *Config) Validate() error {
 	case c.State == nil && !c.Etcd.given():
 		errs = append(errs, errors.New("etcd: missing"))
 	}
-	errs = append(errs, c.Etcd.validate())
+	errs = append(errs, c.Etcd.validate(), fault.Wrap(fault.Invalid, c.validateWeb(), "web: listen"))
 	if err := c.Repository.Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("repository: %w", err))
 	}

@@ -240,6 +240,7 @@ func (c *Coordinator) serve(ctx context.Context, listeners []net.Listener, depos
 			return nil
 		})
 	}
+	g.Go(func() error { return c.serveWeb(gctx) })
 	c.serves.Store(true)
 	c.log.Info("coordinator serves", "addresses", c.Addresses(), "repository", c.cfg.Repository.Dir)
 	g.Go(func() error {

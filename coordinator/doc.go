@@ -24,6 +24,7 @@
 //	relay        connects callers to ports and consoles of guests
 //	history      records operations and events
 //	observe      turns them into metrics and traces
+//	web          renders the web page
 //	site         runs the site's own commands
 //
 // These decide, without I/O, as round.Lead in protocol/round does for a round:

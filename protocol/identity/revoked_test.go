@@ -39,7 +39,7 @@ func TestViewer_OnlyReads(t *testing.T) {
 		for m := range service.Methods().Len() {
 			name := string(service.Methods().Get(m).Name())
 			reads := strings.HasPrefix(name, "List") || strings.HasPrefix(name, "Get") ||
-				name == "ReadHistory" || name == "Console" || name == "Screenshot" || name == "CreateWebLink"
+				name == "ReadHistory" || name == "Console" || name == "Screenshot" || name == "Browse"
 			err := ServiceRules().Allow(Peer{Role: Viewer, Name: "v"}, "/"+string(service.FullName())+"/"+name)
 			if want := reads && service.Name() == "Operator"; want != (err == nil) {
 				t.Errorf("%s.%s: %v", service.Name(), name, err)
