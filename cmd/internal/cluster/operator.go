@@ -47,6 +47,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newNodeCommand(op),
 		newEventsCommand(op),
 		newOperationsCommand(op),
+		newUICommand(op),
 	}
 }
 

@@ -46,6 +46,9 @@ type Coordinator struct {
 
 	Metrics Metrics `yaml:"metrics"`
 	Traces  Traces  `yaml:"traces"`
+	Web     struct {
+		Listen string `yaml:"listen"`
+	} `yaml:"web"`
 
 	JobExpiry time.Duration `yaml:"job_expiry"`
 	JobLimits struct {

@@ -45,6 +45,9 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	c.repository(ctx, cfg.Repository, f.Repository.Key, installation)
 	c.coordinatorAddresses(ctx, f)
 	c.monitoring(ctx, identity.RoleCoordinator, f.Metrics, f.Traces, f.Plaintext)
+	if f.Web.Listen != "" {
+		c.add("web", f.Web.Listen, listenable(ctx, f.Web.Listen, "coordinator"))
+	}
 	if etcdErr != nil {
 		c.add("etcd", "", etcdErr)
 	} else {

@@ -55,7 +55,7 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 // coordinatorSettings converts the settings of f that name no file to read.
 func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Config, error) {
 	cfg := coordinator.Config{
-		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext,
+		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext, WebListen: f.Web.Listen,
 		Repository: repository.Config{Dir: f.Repository.Dir},
 		PurgeAge:   f.PurgeAge,
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,

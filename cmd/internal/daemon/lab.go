@@ -29,6 +29,8 @@ func newLabCommand(env *app.Env) *cobra.Command {
 	var (
 		cfg lab.Config
 		log logFlags
+
+		webPort uint16
 	)
 	cmd := &cobra.Command{
 		Use:   "lab --dir DIR",
@@ -54,6 +56,12 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 			if err := errors.Join(givenLabSizes(cmd), app.Usage(lab.Check(cfg))); err != nil {
 				return err
 			}
+			var err error
+			if cfg.Page, err = lab.ListenOutside(webPort); err != nil && webPort != 0 {
+				return fmt.Errorf("--web-port: %w", err)
+			} else if err != nil {
+				env.Notice("warning: the lab has no web page: %v", err)
+			}
 			// This replaces the process. The code below runs only in the new one.
 			if err := lab.EnterNamespace(); err != nil {
 				return fault.Wrap(fault.Denied, err, "lab")
@@ -67,8 +75,11 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 				return err
 			}
 			cfg.Logger, cfg.LogLevel = logger, log.level
-			cfg.Ready = func(socket string) {
+			cfg.Ready = func(socket, link string) {
 				fmt.Fprintf(env.Stderr, "the lab is running, with its coordinator at unix:%s; to use it from another terminal, add --lab %s\n", socket, cfg.Dir)
+				if link != "" {
+					fmt.Fprintf(env.Stderr, "its web page is at %s (for one login; \"fermata ui\" gives more)\n", link)
+				}
 				if cfg.Metrics {
 					fmt.Fprintf(env.Stderr, "to scrape it, run: nsenter -n -t %d prometheus --config.file %s\n", os.Getpid(), lab.PrometheusConfig(cfg.Dir))
 				}
@@ -96,6 +107,7 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.Int64Var(&cfg.StorageMiBPerS, "storage-rate", 0, "limit for each node's writes, in `MiB` per second")
 	f.BoolVar(&cfg.Metrics, "metrics", false, "serve metrics, and write DIR/prometheus.yml")
 	f.StringVar(&cfg.Traces, "traces", "", "send traces to the collector at `unix:PATH`")
+	f.Uint16Var(&webPort, "web-port", 0, "`port` of the web page (default: a free one)")
 	log.add(cmd)
 	verb.Require(cmd, "dir")
 	return cmd

@@ -75,13 +75,15 @@ type Config struct {
 	Metrics bool   // the daemons serve metrics and profiles; see PrometheusConfig
 	Traces  string // unix:PATH of a collector of traces
 
+	Page net.Listener // for the web page, from ListenOutside; default: none
+
 	Exe      string // the fermata binary; default: this one
 	LogLevel string // log level of the daemons; default info
 	Logger   hclog.Logger
 
 	// Ready is called when all daemons have been started. The nodes may need another
-	// second to register.
-	Ready func(socket string)
+	// second to register. link logs a browser in to the web page, and is empty without Page.
+	Ready func(socket, link string)
 }
 
 func (c *Config) applyDefaults() error {

@@ -67,8 +67,10 @@ func (l *lab) connect() ([]tier, error) {
 // runTiers runs the first tier for as long as the others run, and the last one until ctx ends. fail ends ctx.
 func (l *lab) runTiers(ctx context.Context, fail func(), tiers []tier) error {
 	if len(tiers) == 0 {
+		link, stop := l.servePage(ctx)
+		defer stop()
 		if ctx.Err() == nil && l.cfg.Ready != nil {
-			l.cfg.Ready(l.layout.socket(0))
+			l.cfg.Ready(l.layout.socket(0), link)
 		}
 		<-ctx.Done()
 		return nil
