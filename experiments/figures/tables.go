@@ -146,6 +146,12 @@ var tables = map[string]table{
 		{"most checkpoints kept", median("most_kept")},
 		{"deleted after, s", spread("deleted_s")},
 	}},
+	"glance": {result: "glance", command: "scale -clusters 300", columns: []column{
+		{"commit, 1,000 guests", spread("commit_ms")},
+		{"3 guests", spread("small_commit_ms")},
+		{"scrape", spread("scrape_ms")},
+		{"overview", spread("overview_ms")},
+	}},
 	"slurm": {result: "slurm", command: "slurm", where: "scenario=walltime|preemption|node dies",
 		by: []string{"scenario"}, columns: []column{
 			{"scenario", label("scenario")},

@@ -1,6 +1,7 @@
 // Command scale measures a coordinator with up to a thousand nodes. The coordinator, its etcd, gRPC and TLS
 // are real. The agents run in this process, and their guests are only a few pages of memory. With -jobs, it
-// measures many batch jobs instead of one large cluster.
+// measures many batch jobs instead of one large cluster. With -clusters, it compares a scrape and the overview of
+// the web page with the commit of a checkpoint.
 //
 // The agents run the real state machine, but have no links to each other, and checkpoints store
 // nothing new. Their heartbeats list what the installed QEMU supports.
@@ -35,6 +36,7 @@ type options struct {
 	scratch     string
 	program     string // the fermata binary; empty: it is built
 
+	clusters        int
 	jobs            []int
 	interval, lasts time.Duration // of the checkpoints of a job, and of its life
 }
@@ -49,6 +51,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for all files")
 	fs.StringVar(&o.program, "fermata", "", "fermata `binary`; by default, it is built from this tree")
 	jobs := fs.String("jobs", "", "measure this `list` of numbers of batch jobs instead, on the last number of nodes")
+	fs.IntVar(&o.clusters, "clusters", 0, "measure metrics and the web page instead, with this `number` of clusters")
 	fs.DurationVar(&o.interval, "interval", 20*time.Second, "`time` between two checkpoints of a job")
 	fs.DurationVar(&o.lasts, "for", 80*time.Second, "`time` for which each job runs")
 	o.json, err = result.ParseFlags(fs, args, func() error {
@@ -66,6 +69,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		if o.interval < time.Second || o.lasts < 2*o.interval {
 			return errors.New("-interval must be at least 1s, and -for at least twice as long")
+		}
+		if o.clusters != 0 && (o.clusters < 2 || *jobs != "") {
+			return errors.New("-clusters must be at least 2, and excludes -jobs")
 		}
 		if o.n < 1 || o.restarts < 0 {
 			return errors.New("-n must be at least 1, and -restarts must not be negative")
@@ -124,6 +130,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	note := result.Notes(stderr)
 	newSite := func(i, nodes int) *site {
 		return &site{dir: filepath.Join(dir, strconv.Itoa(i)), program: program, nodes: nodes, note: note}
+	}
+	if o.clusters > 0 {
+		return runGlance(ctx, o, newSite(0, o.nodes[len(o.nodes)-1]), stdout)
 	}
 	if len(o.jobs) > 0 {
 		return runJobs(ctx, o, newSite, stdout)

@@ -22,11 +22,15 @@ const (
 	idleFor = 10 * time.Second / 3
 )
 
+// spread returns the specification of a cluster whose guests are on different nodes.
+func spread(cluster string, guests int) []byte {
+	return fmt.Appendf(nil, "name: %s\nguests: [{count: %d, prefix: g, memory: 64MiB, kernel: /k}]\nplacement: {anti_affinity: required}\n", cluster, guests)
+}
+
 // observe takes all measurements of a site whose processes have been started.
 func (s *site) observe(ctx context.Context, o options) (r row, err error) {
 	r.Nodes = s.nodes
-	spec := fmt.Appendf(nil, "name: %s\nguests: [{count: %d, prefix: g, memory: 64MiB, kernel: /k}]\nplacement: {anti_affinity: required}\n", name, s.nodes)
-	if _, err := s.operator.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: spec}); err != nil {
+	if _, err := s.operator.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: spread(name, s.nodes)}); err != nil {
 		return r, err
 	}
 	begun := time.Now()
