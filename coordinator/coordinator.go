@@ -33,6 +33,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
+	"fermata/coordinator/trickle"
 	"fermata/protocol/address"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -358,16 +359,16 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	l.nodes = inventory.New(inventory.Config{
 		Term: t, Store: c.store, Deployer: c.deployer, History: l.history, LeaseTTL: c.cfg.NodeLeaseTTL, Logger: c.log,
 	})
+	admit := func(ctx context.Context, cluster string) error { return l.jobs.AdmitCheckpoint(ctx, cluster) }
 	l.tiers = &tiers.Tiers{
 		Term: t, Store: c.store, Nodes: l.nodes, Conns: c.nodes, Rounds: drive, Archive: c.archive, History: l.history,
-		Admit: func(ctx context.Context, cluster string) error { return l.operations.AdmitStable(ctx, cluster) },
-		Wake:  func(cluster string) { l.keeper.Look(cluster) }, Clock: c.cfg.Clock, Logger: c.log,
+		Admit: admit, Wake: func(cluster string) { l.keeper.Look(cluster) }, Clock: c.cfg.Clock, Logger: c.log,
 	}
 	l.operations = operation.New(operation.Config{
 		Tiers: l.tiers,
 		Term:  t, Store: c.store, Nodes: l.nodes, Deployer: c.deployer, Rounds: drive, Archive: c.archive, Status: c.status,
 		History: l.history, FenceCommand: c.cfg.FenceCommand, LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Logger: c.log,
-		Admit: func(ctx context.Context, cluster string) error { return l.jobs.AdmitCheckpoint(ctx, cluster) },
+		Admit: admit,
 	})
 	l.jobs = &job.Jobs{
 		Guard: c.guard(), Term: t, Nodes: l.nodes, Operations: l.operations, Archive: c.archive, Status: c.status,
@@ -376,7 +377,9 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
-		Transients: l.operations, Drains: l.tiers,
+		Transients: l.operations, Drains: l.tiers, Trickles: trickle.Config{
+			Term: t, Store: c.store, Conns: c.nodes, Rounds: drive, Archive: c.archive, Admit: admit, Clock: c.cfg.Clock,
+		},
 	})
 	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
 	l.injector = injections.New(injections.Config{Term: t, Store: c.store, Nodes: c.nodes, History: l.history})

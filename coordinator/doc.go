@@ -16,6 +16,7 @@
 //	incarnate    replaces the guests of a cluster by those of a plan, for a start or restart
 //	keeper       checkpoints, recovers, deletes and verifies without a command
 //	tiers        chooses partners, and commits, finds and drains transient checkpoints
+//	trickle      has nodes store memory ahead of the next checkpoint
 //	job          gives clusters to the attempts of batch jobs
 //	nodeadmin    cordons, drains and forgets nodes
 //	injections   begins, lists and clears faults in clusters

@@ -311,6 +311,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	defer a.health.serves.Store(false)
 	server := grpc.NewServer(opts...)
 	api.RegisterNodeServer(server, &nodeServer{agent: a})
+	api.RegisterTrickleServer(server, trickleServer{agent: a})
 	a.tier.Register(server)
 
 	g, gctx := errgroup.WithContext(ctx)

@@ -10,6 +10,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
+	"fermata/protocol/round"
 )
 
 // Operations returns the operations that are recorded in the store.
@@ -50,6 +51,15 @@ func (a *Archive) DeleteBeside(ctx context.Context, cluster string, epoch uint64
 	a.keepReserve(ctx)
 	a.log.Info("checkpoint deleted", "cluster", cluster, "epoch", epoch, "freed-bytes", freed+more)
 	return freed + more, nil
+}
+
+// GiveUp aborts a round unless it has an outcome, and has the next Sweep free the packs that only it needs.
+func (a *Archive) GiveUp(ctx context.Context, id round.ID, reason string) error {
+	_, err := a.Closing(id).Settle(ctx, reason)
+	if err == nil {
+		a.noteGarbage()
+	}
+	return err
 }
 
 // keepReserve creates the reserve of the repository if it is missing or was used.

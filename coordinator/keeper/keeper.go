@@ -47,6 +47,7 @@ type Config struct {
 	Jobs       Jobs
 	Transients Transients
 	Drains     Drains
+	Trickles   Trickles
 	Nodes      *inventory.Registry
 	History    *history.History
 	Clock      clockwork.Clock
@@ -165,9 +166,8 @@ func (k *Keeper) Look(cluster string) {
 	for _, d := range all {
 		k.begin(cluster, d, true)
 	}
-	if waker, known := k.wakers[post{cluster, transientDuty.name}]; known {
-		wake(waker)
-	}
+	wake(k.wakers[post{cluster, transientDuty.name}])
+	wake(k.wakers[post{cluster, trickleDuty.name}])
 }
 
 // begin begins a duty for a cluster. If that has begun already, it may wake it.

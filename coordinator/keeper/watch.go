@@ -58,6 +58,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		return now.Add(idle), nil
 	}
 	plan := s.Policies.Checkpoint
+	w.tendTrickle(c, plan)
 	if w.old && !now.Before(w.deleteAt) { // first, because the next checkpoint may always be due already
 		if err := w.deleteOld(ctx, c, plan, now); err != nil {
 			return next, err

@@ -145,7 +145,14 @@ func (r *Runner) SetSchedule(ctx context.Context, cluster string, schedule spec.
 		return nil, err
 	}
 	defer end()
-	return r.setPolicy(ctx, cluster, "checkpoint every "+schedule.Every.String(), func(c *store.Cluster) (err error) {
+	text := "checkpoint every " + schedule.Every.String()
+	if schedule.Transient != spec.Never {
+		text += ", transient " + schedule.Transient.String()
+	}
+	if schedule.Trickle != spec.Never {
+		text += ", trickle " + schedule.Trickle.String()
+	}
+	return r.setPolicy(ctx, cluster, text, func(c *store.Cluster) (err error) {
 		c.Spec, err = spec.WithSchedule(c.Spec, schedule)
 		c.Checkpoints = c.Checkpoints.Forgiven() // the reason for failures may be gone
 		return err

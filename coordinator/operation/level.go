@@ -159,5 +159,5 @@ func (r *Runner) releaseStable(ctx context.Context, cluster string, epoch uint64
 // stillNeeded implements archive.Needed.
 func (r *Runner) stillNeeded(ctx context.Context, cluster string, epoch uint64) bool {
 	c, _ := r.Store.Outline(ctx, cluster) // if the store does not answer, the holds are in doubt, too
-	return c.Tier.Draining.Epoch == epoch || r.leader.Holds().Needed(ctx, cluster, epoch)
+	return c.Tier.Draining.Epoch == epoch || c.Trickle.Epoch == epoch || r.leader.Holds().Needed(ctx, cluster, epoch)
 }

@@ -118,6 +118,3 @@ func (c *checkpoint) earlierTransient(ctx context.Context) (*api.Checkpoint, err
 	}
 	return nil, err
 }
-
-// AdmitStable returns an error if the cluster of a job may not have another checkpoint in the repository.
-func (r *Runner) AdmitStable(ctx context.Context, cluster string) error { return r.admit(ctx, cluster) }

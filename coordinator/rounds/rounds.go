@@ -105,6 +105,7 @@ type Driver struct {
 	// turns holds one value per node that is writing. Nil: no limit. It is not a semaphore, because
 	// takeTurn also waits for a ticker.
 	turns chan struct{}
+	idle  idleness
 
 	// decisions counts the calls to the repository. They may outlive their round.
 	decisions sync.WaitGroup
@@ -152,7 +153,16 @@ func (d *Driver) takeTurn(ctx context.Context, alive func(context.Context) error
 
 // Turn waits until a node may write to the repository outside a round, and returns a function that ends its turn.
 func (d *Driver) Turn(ctx context.Context) (end func(), err error) {
-	return d.takeTurn(ctx, func(context.Context) error { return nil })
+	done := d.idle.use()
+	endTurn, err := d.takeTurn(ctx, func(context.Context) error { return nil })
+	if err != nil {
+		done()
+		return nil, err
+	}
+	return func() {
+		endTurn()
+		done()
+	}, nil
 }
 
 // Wait waits for all calls to the repository to return.
@@ -220,6 +230,9 @@ func (d *Driver) Run(ctx, asked context.Context, job Job) error {
 	})
 	if err != nil {
 		return fmt.Errorf("begin round %s: %w", job.Round, err)
+	}
+	if job.Transient == nil {
+		defer d.idle.use()()
 	}
 	lead.Begin()
 	return d.drive(ctx, asked, lead, job)

@@ -25,6 +25,8 @@ type Schedule struct {
 	Keep prune.Retention // applied after each automatic checkpoint
 	// Transient is the time between transient checkpoints. With them, Every is the time between drains.
 	Transient Interval
+	// Trickle is the time between two looks for memory that can be stored ahead of the next checkpoint.
+	Trickle Interval
 }
 
 // Interval is the time between automatic checkpoints: Never, Auto or a duration.
@@ -78,6 +80,7 @@ const (
 	maxKept     = 1 << 20 // of each kind
 
 	minTransient = 50 * time.Millisecond // ten pauses
+	minTrickle   = minInterval / 10
 )
 
 // fileSchedule is the canonical form of a Schedule.
@@ -87,6 +90,7 @@ type fileSchedule struct {
 	Keep  fileRetention `yaml:"keep,omitempty"`
 
 	Transient string `yaml:"transient,omitempty"`
+	Trickle   string `yaml:"trickle,omitempty"`
 }
 
 type fileRetention struct {
@@ -105,19 +109,19 @@ func fileScheduleOf(s Schedule) *fileSchedule {
 	}
 	return &fileSchedule{Every: s.Every.String(), MTBF: mtbfText(s.MTBF), Keep: fileRetention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
-	}, Transient: s.transientText()}
+	}, Transient: s.Transient.optional(), Trickle: s.Trickle.optional()}
 }
 
-// transientText is empty for Never, so that earlier versions can read the schedule.
-func (s Schedule) transientText() string {
-	if s.Transient == Never {
+// optional is empty for Never, so that earlier versions can read the schedule.
+func (i Interval) optional() string {
+	if i == Never {
 		return ""
 	}
-	return s.Transient.String()
+	return i.String()
 }
 
 func decodeSchedule(at place) Schedule {
-	f, ok := at.fields("every", "mtbf", "keep", "transient")
+	f, ok := at.fields("every", "mtbf", "keep", "transient", "trickle")
 	if !ok {
 		return Schedule{}
 	}
@@ -135,6 +139,9 @@ func decodeSchedule(at place) Schedule {
 	}
 	if p, given := f["transient"]; given {
 		s.Transient = p.interval(minTransient)
+	}
+	if p, given := f["trickle"]; given {
+		s.Trickle = p.interval(minTrickle)
 	}
 	return s
 }
@@ -177,7 +184,7 @@ func decodeRetention(at place) (keep prune.Retention) {
 func (s Schedule) API() *api.CheckpointSchedule {
 	return &api.CheckpointSchedule{Every: s.Every.String(), Mtbf: mtbfText(cmp.Or(s.MTBF, DefaultMTBF)), Keep: &api.Retention{
 		Last: uint32(s.Keep.Last), Hourly: uint32(s.Keep.Hourly), Daily: uint32(s.Keep.Daily), Weekly: uint32(s.Keep.Weekly), Labelled: s.Keep.Labelled,
-	}, Transient: s.transientText()}
+	}, Transient: s.Transient.optional(), Trickle: s.Trickle.optional()}
 }
 
 // ScheduleOf checks a schedule that an operator has sent. The rules are those for
@@ -186,7 +193,7 @@ func ScheduleOf(m *api.CheckpointSchedule) (s Schedule, err error) {
 	keep := m.GetKeep()
 	err = decodeSent(fileSchedule{Every: m.GetEvery(), MTBF: m.GetMtbf(), Keep: fileRetention{
 		Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled(),
-	}, Transient: m.GetTransient()}, func(at place) { s = decodeSchedule(at) })
+	}, Transient: m.GetTransient(), Trickle: m.GetTrickle()}, func(at place) { s = decodeSchedule(at) })
 	return s, err
 }
 

@@ -70,6 +70,7 @@ type Cluster struct {
 
 	Checkpoints Checkpoints
 	Tier        Tier
+	Trickle     Trickle
 	Recovery    Recovery
 	Reliability Reliability
 	Job         Job

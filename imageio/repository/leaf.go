@@ -60,14 +60,15 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	return nil
 }
 
-// sameAsBase takes leaf i from Base if the loaded bytes have the same fingerprint, and
+// sameAsBase takes leaf i from Ahead or Base if the loaded bytes have the same fingerprint, and
 // reports whether it did. A guest may write to lent bytes meanwhile. That is harmless: the
 // bytes that were hashed equal those in Base.
 func (p *put) sameAsBase(wk *worker, i int) bool {
-	if p.opt.Base == nil {
-		return false
+	base := p.opt.Ahead.leaf(p.w.r, i)
+	ahead := base.print != 0
+	if !ahead && p.opt.Base != nil {
+		base = p.opt.Base.leaf(i)
 	}
-	base := p.opt.Base.leaf(i)
 	if base.print == 0 {
 		return false
 	}
@@ -91,11 +92,18 @@ func (p *put) sameAsBase(wk *worker, i int) bool {
 	if print != base.print {
 		return false
 	}
+	if ahead && !p.opt.Fingerprint {
+		base.print = 0 // later generations know what has changed
+	}
 	p.image.set(i, base)
 	for _, ordinal := range base.packs {
 		wk.use(ordinal)
 	}
-	p.account(p.part(i).Len, ImageStats{NonZeroBytes: int64(base.nonZero), SameBytes: read}, openLeaf{})
+	stats := ImageStats{NonZeroBytes: int64(base.nonZero), SameBytes: read}
+	if ahead {
+		stats.AheadBytes = read
+	}
+	p.account(p.part(i).Len, stats, openLeaf{})
 	return true
 }
 

@@ -34,6 +34,8 @@ type PutOptions struct {
 	// for an unchanged one with a probability of 2^-64. Fingerprints take a tenth of the time
 	// that hashing pages takes.
 	Fingerprint bool
+	// Ahead has further leaves with fingerprints, of an image of the same size. Optional.
+	Ahead *Ahead
 	// Audit also reads and hashes the leaves that are taken from Base. If one differs, the
 	// source has missed a change, and PutImage fails with ErrDiverged and the leaf's offset.
 	Audit bool
@@ -63,6 +65,7 @@ type ImageStats struct {
 	ChangedBytes int64 // read from the source because Base did not have them
 	AuditedBytes int64 // read from the source although Base had them
 	SameBytes    int64 // read from the source, but equal to Base by their fingerprints
+	AheadBytes   int64 // the part of SameBytes that equals Ahead instead
 }
 
 // PutImage stores an image. Equal bytes give equal refs, whatever the options are, provided
@@ -235,6 +238,7 @@ func (p *put) account(done int64, s ImageStats, open openLeaf) {
 	p.stats.ChangedBytes += s.ChangedBytes
 	p.stats.AuditedBytes += s.AuditedBytes
 	p.stats.SameBytes += s.SameBytes
+	p.stats.AheadBytes += s.AheadBytes
 	p.done += done
 	if p.opt.Progress != nil && done > 0 {
 		p.opt.Progress(p.done)

@@ -60,6 +60,7 @@ type chunk struct {
 	// What is known about the guest's way of writing; only speed depends on it:
 	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
 	hot    uint64        // the last Arm after which it belonged to a hot working set, or 0; guarded by mu
+	opens  uint32        // how often units were opened; guarded by mu
 	wide   atomic.Bool   // all units are open
 	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0
 

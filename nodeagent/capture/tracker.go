@@ -396,6 +396,11 @@ func (t *Tracker) protectOpen(ctx context.Context) error {
 // Preconditions: the chunk is locked and not in Tracker.open.
 func (t *Tracker) protectUnits(ref chunkRef, ch *chunk) error {
 	ch.listed = false
+	return t.shut(ref, ch)
+}
+
+// shut is protectUnits for a chunk that may stay in Tracker.open.
+func (t *Tracker) shut(ref chunkRef, ch *chunk) error {
 	for first, n := range ch.open.runs() {
 		if err := t.protect(ref, first, n); err != nil {
 			return err
@@ -525,6 +530,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 // Preconditions: the chunk is locked, and has met the newest cut.
 func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
 	ch.open.add(first, n)
+	ch.opens++
 	ch.wide.Store(ch.open.count() == ref.region.unitCount(ref.index))
 	ch.touched = t.cuts.Load() + 1
 	if !ch.listed {

@@ -113,6 +113,7 @@ func (w *worker) keep(epoch round.Epoch) error {
 	case known && !w.begun.Options.IsTransient():
 		w.committed, w.base, releases = e, e, true
 		w.source.SetStable(w.stable())
+		w.watchAhead(true)
 	case !known && !r.node.Tier.Holds(r.cluster.Name, e): // a direct round of an earlier agent
 		w.committed, releases = e, true
 	}

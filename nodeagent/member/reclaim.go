@@ -29,6 +29,7 @@ func (n *Node) Reclaim(ctx context.Context, c *guest.Cluster) map[string]*Restor
 		w.endOrigins()
 		for name := range w.tracked {
 			all[name] = w.restored(name)
+			all[name].tracking.ahead = nil // it knows the excluded memory of this incarnation
 		}
 		w.pending = nil
 		clear(w.tracked)

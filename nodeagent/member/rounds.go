@@ -39,6 +39,7 @@ type Rounds struct {
 	stopped chan struct{}            // closed when the owner has ended
 	cancel  context.CancelFunc       // makes the owner end
 	worker  *worker
+	trickle trickle
 
 	done, total atomic.Uint64                      // progress of persist, in bytes
 	arming      atomic.Pointer[[]*capture.Tracker] // while prepare protects memory: whose

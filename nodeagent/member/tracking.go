@@ -21,7 +21,8 @@ type tracking struct {
 	tracker  *capture.Tracker
 	holeMark string // see vmm.HolePuncher; from before the tracker existed
 	base     baseline
-	relayed  bool // the memory was still arriving when the tracking began
+	relayed  bool   // the memory was still arriving when the tracking began
+	ahead    *ahead // may be nil
 
 	// The watchdog must not know the tracker while memory is missing, because it would turn that into zeros.
 	mu      sync.Mutex

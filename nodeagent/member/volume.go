@@ -254,6 +254,9 @@ func (s *session) putOptions(g *guestCut, v *volume, o capture.Object, opt repos
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
 		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData && !s.options.IsTransient()
 	}
+	if v.step == stepProtect && !s.options.Full && !s.options.Audit {
+		opt.Ahead = g.tracking.ahead.of(o.Name)
+	}
 	return opt
 }
 
@@ -282,6 +285,7 @@ func (v *volume) addTo(image *api.GuestImage, report *api.GuestReport) {
 		report.NonZeroBytes += uint64(stats.NonZeroBytes)
 		if o.kind == storage.KindMemory {
 			report.RawBytes += uint64(stats.RawBytes)
+			report.AheadBytes += uint64(stats.AheadBytes)
 			continue
 		}
 		report.RawBytes += uint64(o.dataBytes)

@@ -43,6 +43,8 @@ const (
 	restSlice = 2 * time.Millisecond
 	// longestRest bounds a rest after a long piece of work.
 	longestRest = 20 * time.Millisecond
+	// spareRest is the rest after a piece of work that can wait: about twenty times its length.
+	spareRest = 100 * time.Millisecond
 	// catchUp bounds the rest after a cut. It is about three pauses on a busy node.
 	catchUp = 100 * time.Millisecond
 	// calmLooks is the number of successive looks without a starved guest after which guests have
@@ -85,6 +87,15 @@ func (p *Pacer) Do(hurry func() bool, work func() error) error {
 // Beside runs a piece of work that no guest waits for. It is otherwise like Do.
 func (p *Pacer) Beside(work func() error) error {
 	return p.Do(func() bool { return false }, work)
+}
+
+// Spare runs a piece of work that may never be needed. If guests lack processors, it all but stands still.
+func (p *Pacer) Spare(work func() error) error {
+	err := p.Beside(work)
+	if err == nil && !p.off && p.isShort() {
+		p.sleep(spareRest) // without the turn, which rounds need
+	}
+	return err
 }
 
 // LetCatchUp is called after a cut, before the first piece of work. It waits until guests have caught

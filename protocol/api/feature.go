@@ -13,6 +13,7 @@ const (
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
+	FeatureTrickle        = "trickle"         // the service Trickle
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
@@ -21,7 +22,7 @@ func Features() []string {
 	return []string{
 		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
-		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureWatchdogDevice,
+		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
 		FeatureLazyMemory, FeatureFaults,
 	}
 }

@@ -25,6 +25,7 @@ func ServiceRules() Rules {
 		"/fermata.v1.Registry/": RoleAgent,
 		"/fermata.v1.Node/":     RoleCoordinator,
 		"/fermata.v1.Tier/":     RoleCoordinator,
+		"/fermata.v1.Trickle/":  RoleCoordinator,
 		"/fermata.v1.Partner/":  RoleAgent,
 	}
 }

@@ -56,6 +56,7 @@ func (p *policyFlags) add(c *cobra.Command) {
 	flags := c.Flags()
 	flags.StringVar(&p.schedule.Every, "every", "", "`interval`, auto or never")
 	flags.StringVar(&p.schedule.Transient, "transient", "", "`interval` for the tiers, auto or never")
+	flags.StringVar(&p.schedule.Trickle, "trickle", "", "`interval` for storing ahead, auto or never")
 	flags.StringVar(&p.schedule.Mtbf, "mtbf", "", "mean `time` between failures, or learn")
 	flags.Uint32Var(&p.keep.Last, "keep-last", 0, "keep the newest `N` checkpoints")
 	flags.Uint32Var(&p.keep.Hourly, "keep-hourly", 0, "keep the newest of each of the last `N` hours")
@@ -81,6 +82,7 @@ func (p *policyFlags) apply(flags *pflag.FlagSet, cluster *api.Cluster) (schedul
 	for flag, change := range map[string]func(){
 		"every":         func() { s.Every = p.schedule.Every },
 		"transient":     func() { s.Transient = p.schedule.Transient },
+		"trickle":       func() { s.Trickle = p.schedule.Trickle },
 		"mtbf":          func() { s.Mtbf = p.schedule.Mtbf },
 		"keep-last":     func() { s.Keep.Last = p.keep.Last },
 		"keep-hourly":   func() { s.Keep.Hourly = p.keep.Hourly },
@@ -129,6 +131,10 @@ running. Settings that you leave out do not change.
 --transient is the interval between checkpoints in the tiers of the nodes, from
 50ms on. --every then says how often the newest is drained to the repository.
 
+--trickle is how often nodes look for memory that has stopped changing. They
+store it while the repository is idle, so the next checkpoint is durable sooner.
+auto looks ten times between two checkpoints, or each minute with --every never.
+
 After each automatic checkpoint, the coordinator deletes the checkpoints that no
 --keep rule keeps, also those that you have taken yourself. Without any rule, it
 deletes none. The newest intact checkpoint is always kept. The rules are those
@@ -175,8 +181,10 @@ the next start or restart on.
 				if schedule != nil {
 					cluster, err = conn.SetSchedule(c.Context(), &api.SetScheduleRequest{Cluster: args[0], Schedule: schedule})
 				}
-				if asked, _ := spec.ScheduleOf(schedule); err == nil && asked.Transient != spec.Never && cluster.GetTier() == nil {
-					err = fault.New(fault.Mismatch, "the coordinator is too old for transient checkpoints, and has ignored them")
+				asked, _ := spec.ScheduleOf(schedule)
+				got, _ := spec.ScheduleOf(cluster.GetSchedule().GetSchedule())
+				if err == nil && schedule != nil && (asked.Transient != got.Transient || asked.Trickle != got.Trickle) {
+					err = fault.New(fault.Mismatch, "the coordinator is too old for --transient and --trickle, and has ignored them")
 				}
 				if err == nil && recovery != nil {
 					cluster, err = conn.SetRecovery(c.Context(), &api.SetRecoveryRequest{Cluster: args[0], Policy: recovery})

@@ -39,13 +39,14 @@ type Checkpoint struct {
 	StoredBytes      uint64   `json:"stored_bytes"`
 	FramesRecorded   uint64   `json:"frames_recorded"`
 	ChannelsRecorded bool     `json:"channels_recorded"`
-	Networks         []string `json:"networks"`         // networks whose frames in flight the checkpoint contains
-	Unrecorded       []string `json:"bypassed"`         // networks on bridges of the nodes, whose frames in flight it does not contain
-	OffFabric        []string `json:"off_fabric"`       // guests on networks unknown to Fermata, whose frames in flight it does not contain
-	FramesDiscarded  uint64   `json:"frames_discarded"` // frames in flight that --discard-channels omitted
-	TakenBytes       uint64   `json:"taken_bytes"`      // memory that was read from guests captured live
-	Damage           string   `json:"damage"`           // why no cluster can be restarted from it; other fields may then be empty
-	Warnings         []string `json:"warnings"`         // problems that did not abort it
+	Networks         []string `json:"networks"`              // networks whose frames in flight the checkpoint contains
+	Unrecorded       []string `json:"bypassed"`              // networks on bridges of the nodes, whose frames in flight it does not contain
+	OffFabric        []string `json:"off_fabric"`            // guests on networks unknown to Fermata, whose frames in flight it does not contain
+	FramesDiscarded  uint64   `json:"frames_discarded"`      // frames in flight that --discard-channels omitted
+	TakenBytes       uint64   `json:"taken_bytes"`           // memory that was read from guests captured live
+	AheadBytes       uint64   `json:"ahead_bytes,omitempty"` // the part of it that was stored before the cut
+	Damage           string   `json:"damage"`                // why no cluster can be restarted from it; other fields may then be empty
+	Warnings         []string `json:"warnings"`              // problems that did not abort it
 
 	MaxLostMS float64 `json:"max_lost_ms,omitempty"` // the largest lost_ms of a guest
 
@@ -146,6 +147,9 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(), Warnings: list(m.GetWarnings()),
 		Guests: collect(m.GetGuests(), ofGuestReport, func(g GuestPart) string { return g.Name }),
 	}
+	for _, g := range m.GetGuests() {
+		c.AheadBytes += g.GetAheadBytes()
+	}
 	for _, g := range c.Guests {
 		c.MaxPauseMS, c.MaxSilentMS = max(c.MaxPauseMS, g.PauseMS), max(c.MaxSilentMS, g.SilentMS)
 		c.MaxLostMS = max(c.MaxLostMS, g.LostMS)
@@ -235,6 +239,9 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	}
 	f.Add("data", fmt.Sprintf("%s of %s not zero, %s%s new, %s stored",
 		render.Bytes(c.NonZeroBytes), render.Bytes(c.RawBytes), distinct, render.Bytes(c.NewBytes), render.Bytes(c.StoredBytes)))
+	if c.AheadBytes > 0 {
+		f.Add("stored ahead", render.Bytes(c.AheadBytes)+" of "+render.Bytes(c.TakenBytes)+" changed memory")
+	}
 	if slices.ContainsFunc(c.Guests, func(g GuestPart) bool { return len(g.Disks) > 0 }) {
 		f.Add("memory", fmt.Sprintf("%s, %s read and stored as references to disk blocks", render.Bytes(c.MemoryBytes), render.Bytes(c.MemoryOnDiskBytes)))
 		f.Add("disks", fmt.Sprintf("%s without base images, %s read", render.Bytes(c.DiskBytes), render.Bytes(c.DiskReadBytes)))

@@ -24,6 +24,7 @@ type Schedule struct {
 	Every      string  `json:"every"`               // never, auto or an interval
 	IntervalMs uint64  `json:"interval_ms"`         // also for auto; 0: no checkpoints are taken
 	Transient  string  `json:"transient,omitempty"` // like Every
+	Trickle    string  `json:"trickle,omitempty"`   // likewise
 	MTBF       string  `json:"mtbf"`                // mean time between failures, for auto
 	Keep       Keep    `json:"keep"`
 	Last       Instant `json:"last"` // when the newest checkpoint was begun, automatic or not
@@ -57,7 +58,7 @@ func ofSchedule(m *api.ScheduleStatus) Schedule {
 		Every: s.GetEvery(), IntervalMs: m.GetIntervalMs(), MTBF: s.GetMtbf(), Transient: s.GetTransient(),
 		Keep: Keep{Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled()},
 		Last: instant(m.GetLastUnixNs()), Next: instant(m.GetNextUnixNs()), CostMs: m.GetCostMs(),
-		Failures: m.GetFailures(), Reason: m.GetReason(), LostMs: m.GetLostMs(),
+		Failures: m.GetFailures(), Reason: m.GetReason(), LostMs: m.GetLostMs(), Trickle: s.GetTrickle(),
 	}
 }
 
@@ -79,6 +80,9 @@ func (s Schedule) add(f *render.Fields) {
 		every = fmt.Sprintf("auto, now %s", interval.Round(time.Second))
 	}
 	f.Add("checkpoint every", every)
+	if s.Trickle != "" {
+		f.Add("trickle", s.Trickle)
+	}
 	f.Add("last checkpoint", render.Time(s.Last.Time))
 	f.Add("next checkpoint", render.Time(s.Next.Time))
 	f.Add("problem", s.problem())

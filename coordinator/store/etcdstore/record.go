@@ -36,6 +36,7 @@ type clusterRecord struct {
 
 	Checkpoints *checkpointsRecord `json:"checkpoints,omitempty"`
 	Tier        store.Tier         `json:"tier,omitzero"`
+	Trickle     store.Trickle      `json:"trickle,omitzero"`
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
 	Reliability store.Reliability  `json:"reliability,omitzero"`
 	Job         store.Job          `json:"job,omitzero"`
@@ -109,7 +110,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
 		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
-		StandardDevices: c.StandardDevices, Tier: c.Tier,
+		StandardDevices: c.StandardDevices, Tier: c.Tier, Trickle: c.Trickle,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -141,7 +142,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
 		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
-		StandardDevices: r.StandardDevices, Tier: r.Tier,
+		StandardDevices: r.StandardDevices, Tier: r.Tier, Trickle: r.Trickle,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

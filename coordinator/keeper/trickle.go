@@ -1,0 +1,28 @@
+package keeper
+
+import (
+	"context"
+	"time"
+
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+)
+
+// Trickles stores memory ahead of checkpoints; see trickle.Config.
+type Trickles interface {
+	For(cluster string) func(context.Context) (next time.Time, err error)
+}
+
+// trickleDuty is the further duty for a cluster whose memory is stored ahead.
+var trickleDuty = duty{"trickle", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	return k.Trickles.For(cluster)
+}}
+
+// tendTrickle begins that duty if there is something to store, or to free.
+func (w *watch) tendTrickle(c store.Cluster, plan spec.Schedule) {
+	if plan.Trickle != spec.Never || c.Trickle.Epoch != 0 {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.begin(w.cluster, trickleDuty, false)
+	}
+}
