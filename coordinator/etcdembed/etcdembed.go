@@ -115,8 +115,8 @@ const (
 	electionMs = 200
 
 	// retention is how long etcd keeps old revisions. Only interrupted watches read them,
-	// within seconds.
-	retention = "10m"
+	// within seconds. A cluster with transient checkpoints may add twenty a second.
+	retention = "1m"
 )
 
 // memberName is the name of the only member, and peerURL its peer address, on which nothing

@@ -488,7 +488,9 @@ func (r *run) decided(d decision) {
 	case d.got != round.OutcomeNone:
 		r.lead.Decided(d.got)
 	case d.refused:
-		r.log.Warn("the repository refused the commit", "error", d.cause)
+		if r.job.Transient == nil { // a transient round is refused after each drain, and is then repeated
+			r.log.Warn("the repository refused the commit", "error", d.cause)
+		}
 		r.lead.DecideRefused(d.cause.Error())
 	default:
 		r.log.Warn("cannot record the outcome", "error", d.cause)

@@ -51,8 +51,12 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 		if err != nil {
 			return err
 		}
+		pages := wk.children[:object.PageCount(part.Len)]
 		if p.opt.Hashed != nil {
-			p.opt.Hashed(id, wk.children[:object.PageCount(part.Len)])
+			p.opt.Hashed(id, pages)
+		}
+		if p.w.r.transient && p.patching() {
+			p.w.r.recent.add(id, append(old[:0], pages...))
 		}
 		p.image.set(i, leaf{id: id, packs: sortedClone(wk.holders.packs), print: print, nonZero: int32(stats.NonZeroBytes)})
 	}

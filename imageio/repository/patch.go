@@ -28,15 +28,23 @@ type patches struct {
 // planPatch notes leaf i, which must be read, if some of its data has not changed.
 func (p *put) planPatch(i int) {
 	part := p.part(i)
-	if p.opt.Patch && !p.opt.Fingerprint && p.opt.Base != nil && p.tracked != nil && !p.data.Within(part).Subtract(p.changed).Empty() {
+	if p.patching() && !p.data.Within(part).Subtract(p.changed.Within(part)).Empty() {
 		p.patches.leaves = append(p.patches.leaves, i)
 		p.patches.ids = append(p.patches.ids, p.opt.Base.leaf(i).id)
 	}
 }
 
+func (p *put) patching() bool {
+	return p.opt.Patch && !p.opt.Fingerprint && p.opt.Base != nil && p.tracked != nil
+}
+
 // oldPages returns the pages of leaf i in Base, or nil if the whole leaf must be read. That is also
 // the answer if the repository cannot be read: the source has everything.
 func (p *put) oldPages(ctx context.Context, i int) []object.ID {
+	count := func(leaf int) int { return int(object.PageCount(p.part(leaf).Len)) }
+	if p.w.r.transient && p.patching() && !p.kept(p.part(i)) {
+		return p.w.r.recent.take(p.opt.Base.leaf(i).id, count(i))
+	}
 	s := &p.patches
 	n, found := slices.BinarySearch(s.leaves, i)
 	if !found {
@@ -49,7 +57,6 @@ func (p *put) oldPages(ctx context.Context, i int) []object.ID {
 			return nil
 		}
 	}
-	count := func(leaf int) int { return int(object.PageCount(p.part(leaf).Len)) }
 	if n < s.from || n >= s.to {
 		s.from, s.to = n, min(n+patchWindow, len(s.leaves))
 		total := (s.to-1-s.from)*object.Fanout + count(s.leaves[s.to-1])

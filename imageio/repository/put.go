@@ -26,6 +26,7 @@ type PutOptions struct {
 	Base *Image
 	// Patch also takes the unchanged pages of a changed leaf from Base, so that only changed pages
 	// are read. It costs reading that leaf from the repository, which pays if the source is a disk.
+	// On a tier it reads nothing, and applies to leaves that were put there recently with Patch.
 	// It has no effect with Fingerprint.
 	Patch bool
 	// Fingerprint computes a fingerprint of each leaf: a fast hash, not cryptographic, with a

@@ -201,7 +201,8 @@ type Repository struct {
 	seed  maphash.Seed // immutable; secret of the fingerprints in Images
 
 	references *referencePacks
-	transient  bool // immutable; see OnTier
+	transient  bool          // immutable; see OnTier
+	recent     *recentLeaves // only if transient
 }
 
 // prepare returns a repository that has been neither created nor opened yet.

@@ -16,13 +16,14 @@ import (
 )
 
 // OnTier returns a Repository whose Writers put transient packs into Config.TierDir, through fsys. They never touch
-// the repository's file system, so they claim nothing, and must use neither Patch, Refer nor Include.
+// the repository's file system, so they claim nothing, and must use neither Refer nor Include.
 //
 // Its index begins empty. So each leaf of an image is either taken from its Base, or is wholly in packs that were
 // written through the result.
 func (r *Repository) OnTier(fsys vfs.FS) *Repository {
 	t, files := *r, *r.files
 	t.index, t.room, t.transient, files.FS = index.New(), newIndexRoom(0), true, fsys
+	t.recent = &recentLeaves{pages: map[object.ID][]object.ID{}}
 	t.lookIn(&files)
 	return &t
 }

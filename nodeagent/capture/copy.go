@@ -22,7 +22,7 @@
 //
 // The protection stays in place between rounds. A write lifts it from a chunk of 2 MiB, and the next round reads
 // only these chunks. A full checkpoint reads everything. So does an audit, which fails if a chunk has changed
-// without a recorded write.
+// without a recorded write. Between frequent cuts, a write lifts it from a few pages only; see Tracker.SetFine.
 //
 // The kernel can drop a page's protection without notice, as when a balloon inflates. So the agent reads the page
 // tables while the guest runs. In anonymous memory, a loss before prepare counts as a write. Any other loss that
@@ -58,14 +58,17 @@ var ErrOverBudget = errors.New("memory budget of captures is used up")
 //
 // Concurrency: safe for use by several goroutines.
 type Budget struct {
-	size int64 // immutable
+	size     int64       // immutable
+	recycled chan []byte // slabs that no pool has
 
 	mu   sync.Mutex
 	free int64 // guarded by mu
 }
 
 // NewBudget returns a budget of n bytes.
-func NewBudget(n int64) *Budget { return &Budget{size: n, free: n} }
+func NewBudget(n int64) *Budget {
+	return &Budget{size: n, free: n, recycled: make(chan []byte, recycledSlabs)}
+}
 
 // spared returns the part of the budget that is not spent on guesses, but left for pages that guests do write to.
 func (b *Budget) spared() int64 { return b.size / 4 }

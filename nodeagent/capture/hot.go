@@ -42,7 +42,7 @@ type Allowance struct {
 //
 // Preconditions: Arm has succeeded. Concurrency and errors: as for Arm.
 func (t *Tracker) Study(ctx context.Context, a Allowance) error {
-	if t.pool == nil || t.protected < t.leastHot {
+	if t.pool == nil || t.fine.Load() || t.protected < t.leastHot {
 		return nil
 	}
 	room := t.budget.Free() - t.budget.spared() - a.KeepBytes

@@ -15,9 +15,6 @@ const (
 	// A chunk that was written before each of busyLooks looks in a row is protected at only one in so many, because
 	// each time costs the guest a fault for each of its pages under KVM.
 	busyLooks = 4
-
-	// mostRegrets bounds the doubling of the time for which a chunk must be quiet.
-	mostRegrets = 8
 )
 
 // Lookout finds the memory that a guest has written since a cut, and has left alone for a while. That can be stored
@@ -43,7 +40,8 @@ type watched struct {
 
 // pays reports whether a chunk is worth storing when the checkpoint is so many looks away. Without further knowledge,
 // one that has been quiet for q looks stays so for l more with the probability q/(q+l). That must exceed
-// 1/idleDiscount. Each time that this has proved wrong for the chunk, its quiet time counts half.
+// 1/idleDiscount. Each time that this has proved wrong for the chunk, its quiet time counts half. So it is stored
+// at most log2(n) times in n looks.
 func (w *watched) pays(left uint32) bool {
 	quiet := uint64(w.quiet >> w.regrets)
 	return quiet > 0 && quiet*idleDiscount >= quiet+uint64(left)
@@ -89,7 +87,7 @@ func (l *Lookout) lookAt(ref chunkRef, w *watched, left uint32) error {
 		return nil
 	}
 	if w.stored {
-		w.regrets = min(w.regrets+1, mostRegrets)
+		w.regrets++
 	}
 	if *w = (watched{opens: ch.opens, busy: w.busy + 1, regrets: w.regrets}); w.busy > busyLooks && w.busy%busyLooks != 0 {
 		return nil
@@ -127,10 +125,8 @@ func (l *Lookout) Quiet(most int64) (objects []Object) {
 // Stored notes that an object of Quiet is in the repository.
 func (l *Lookout) Stored(o Object) {
 	src := o.Source.(*quietSource)
-	for e := range src.data.All() {
-		for i := e.Off / chunkBytes; i*chunkBytes < e.End(); i++ {
-			src.chunks[i].due, src.chunks[i].stored = false, true
-		}
+	for i := range chunksOf(src.data) {
+		src.chunks[i].due, src.chunks[i].stored = false, true
 	}
 }
 

@@ -24,6 +24,8 @@ type pool struct {
 	budget *Budget // immutable
 	unit   int64   // size of a slot, in bytes; immutable
 
+	recycles bool // close leaves some slabs to the next pool; set before the cut
+
 	mu    sync.Mutex
 	all   []*slab  // only grows until close; guarded by mu
 	spare []*slab  // slabs that no chunk has, and that are not divided into slots; guarded by mu
@@ -73,7 +75,7 @@ func (p *pool) grow(floor int64) bool {
 	if p.shut || !p.budget.takeAbove(slabBytes, floor) {
 		return false
 	}
-	bytes, err := mapAnonymous(slabBytes)
+	bytes, err := p.budget.newSlab()
 	if err != nil {
 		p.budget.give(slabBytes)
 		return false
@@ -81,6 +83,28 @@ func (p *pool) grow(floor int64) bool {
 	s := &slab{bytes: bytes}
 	p.all, p.spare = append(p.all, s), append(p.spare, s)
 	return true
+}
+
+// recycledSlabs is how many slabs a node keeps between frequent cuts, beyond its budget. Clearing a new one takes
+// longer than the pause.
+const recycledSlabs = 8
+
+func (b *Budget) newSlab() ([]byte, error) {
+	select {
+	case bytes := <-b.recycled:
+		return bytes, nil
+	default:
+		return mapAnonymous(slabBytes)
+	}
+}
+
+func (b *Budget) recycle(bytes []byte) (kept bool) {
+	select {
+	case b.recycled <- bytes:
+		return true
+	default:
+		return false
+	}
 }
 
 // pop removes a spare slab, or returns nil if there is no more memory.
@@ -197,6 +221,9 @@ func (p *pool) close() error {
 	defer p.mu.Unlock()
 	var first error
 	for _, s := range p.all {
+		if p.recycles && p.budget.recycle(s.bytes) {
+			continue
+		}
 		if err := unix.Munmap(s.bytes); err != nil && first == nil {
 			first = fmt.Errorf("free pre-images: %w", err)
 		}

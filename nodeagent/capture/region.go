@@ -3,6 +3,7 @@ package capture
 import (
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -56,6 +57,7 @@ type chunk struct {
 	listed  bool   // the chunk is in Tracker.open; guarded by mu
 	data    bool   // the chunk was not a hole at the last full Arm; guarded by mu
 	touched uint64 // 1 + the number of cuts before a unit was last opened, or 0 if none was; guarded by mu
+	writes  writes // guarded by mu
 
 	// What is known about the guest's way of writing; only speed depends on it:
 	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
@@ -67,6 +69,7 @@ type chunk struct {
 	// State of the newest cut that the chunk has met:
 	seen      uint64 // number of that cut, or 0; guarded by mu
 	changed   bool   // the chunk may have been written to since the cut's base; guarded by mu
+	differs   bitmap // if changed: the units for which that holds; guarded by mu
 	capturing bool   // the cut takes the chunk and has not swept it yet; guarded by mu
 	settled   bool   // the cut does not depend on the protection of the chunk any more; guarded by mu
 	saved     bitmap // units whose content at the cut was saved or swept; guarded by mu
@@ -84,7 +87,7 @@ type chunk struct {
 func (ch *chunk) meet(c *Snapshot) bool {
 	if ch.seen != c.number {
 		ch.seen = c.number
-		ch.changed = ch.touched > c.base
+		ch.changed, ch.differs = ch.touched > c.base, ch.writes.since(c.base)
 		ch.capturing = ch.changed || c.full && ch.data
 		ch.settled = false
 		ch.saved, ch.blocked, ch.images, ch.whole = bitmap{}, bitmap{}, noSlot, nil
@@ -165,12 +168,24 @@ func (r *region) read(p []byte, off int64) error {
 
 // touch marks the chunks that overlap set as changed for the next cut, number n.
 func (r *region) touch(set extent.Set, n uint64) {
-	for e := range set.RoundOut(chunkBytes).All() { // not all chunks: the pause must not grow with memory
-		for i := e.Off / chunkBytes; i < min(e.End()/chunkBytes, int64(len(r.chunks))); i++ {
-			ch := &r.chunks[i]
-			ch.mu.Lock()
-			ch.touched = max(ch.touched, n)
-			ch.mu.Unlock()
+	all := allUnits()
+	for i := range chunksOf(set.Within(extent.Extent{Len: r.size})) { // not all: the pause must not grow with memory
+		ch := &r.chunks[i]
+		ch.mu.Lock()
+		ch.mark(n, &all)
+		ch.mu.Unlock()
+	}
+}
+
+// chunksOf yields the chunks that overlap set.
+func chunksOf(set extent.Set) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for e := range set.RoundOut(chunkBytes).All() {
+			for i := e.Off / chunkBytes; i < e.End()/chunkBytes; i++ {
+				if !yield(int(i)) {
+					return
+				}
+			}
 		}
 	}
 }

@@ -33,6 +33,7 @@ type Snapshot struct {
 	base     uint64        // number of the cut that this one builds on, or 0; immutable
 	arm      uint64        // number of the Arm before the cut; immutable
 	full     bool          // the cut takes all memory, not only what was written since base; immutable
+	fine     bool          // see Tracker.SetFine; immutable
 	patience time.Duration // how long a write may wait; immutable
 	pool     *pool         // pre-images; immutable
 	hidden   Hidden        // immutable
@@ -83,7 +84,7 @@ func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, er
 		return nil, errors.New("cut of memory that was not armed")
 	}
 	c := &Snapshot{
-		tracker: t, number: t.cuts.Load() + 1, base: t.base, full: t.full,
+		tracker: t, number: t.cuts.Load() + 1, base: t.base, full: t.full, fine: t.fine.Load(),
 		patience: patience, pool: t.pool, hidden: hidden, arm: t.arms.Load(),
 	}
 	c.lasts, c.expire = context.WithCancel(context.Background())
@@ -163,7 +164,7 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 		}
 	}
 	if ch.listed = !ch.open.empty(); ch.listed {
-		ch.touched = c.number + 1
+		ch.mark(c.number+1, &ch.open)
 		t.list(ref)
 	}
 	return nil
@@ -315,6 +316,11 @@ func (t *Tracker) letGo(c *Snapshot, ref chunkRef) error {
 		return nil
 	}
 	ch.images, ch.whole = noSlot, nil
+	return t.openBlocked(c, ref, ch)
+}
+
+// openBlocked releases the blocked writers of a locked chunk that c does not need any more.
+func (t *Tracker) openBlocked(c *Snapshot, ref chunkRef, ch *chunk) error {
 	if ch.blocked.empty() {
 		return nil
 	}

@@ -52,6 +52,9 @@ func (c *Snapshot) source(r *region) *Source {
 		taken:  c.extents(r, func(ch *chunk) bool { return ch.capturing }),
 		change: c.extents(r, func(ch *chunk) bool { return ch.changed }),
 	}
+	if c.fine {
+		s.change = c.changedUnits(r, s.change)
+	}
 	c.taken.Add(s.taken.Bytes())
 	return s
 }
@@ -63,7 +66,7 @@ func (s *Source) Size() int64 { return s.region.size }
 // incremental one, they are the same as at its base.
 func (s *Source) Data() extent.Set { return s.taken }
 
-// Changed returns the chunks that may have been written to since the cut's base.
+// Changed returns the chunks, or after SetFine the pages, that may have been written to since the cut's base.
 func (s *Source) Changed() extent.Set { return s.change }
 
 // Full reports whether the cut takes all memory.

@@ -24,7 +24,7 @@ type step struct {
 // ever larger steps. hot says that the chunk belongs to the hot working set.
 //
 // Preconditions: the chunk is locked, and the unit is not open.
-func stepAt(ref chunkRef, ch *chunk, unit int, hot bool) step {
+func (t *Tracker) stepAt(ref chunkRef, ch *chunk, unit int, hot bool) step {
 	r, count := ref.region, ref.region.unitCount(ref.index)
 	var s step
 	s.first, s.n = r.around(ref.index, unit, captureStep)
@@ -33,7 +33,7 @@ func stepAt(ref chunkRef, ch *chunk, unit int, hot bool) step {
 		s.whole, s.certain, s.direction = true, true, 1
 		return s
 	}
-	s.whole = ch.faults >= denseFaults
+	s.whole = ch.faults >= t.denseAt(ref, ch)
 	below, above := ch.open.runBeside(unit, -1), ch.open.runBeside(unit, 1)
 	if unit == 0 && r.isWide(ref.index-1) {
 		below = maxUnits

@@ -80,6 +80,7 @@ type Tracker struct {
 	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
 	cuts  atomic.Uint64            // number of cuts so far
 	armed atomic.Bool              // a cut is near, so that faults open only captureStep
+	fine  atomic.Bool              // see SetFine
 	lossy atomic.Bool              // a cut has found memory without its protection
 	arms  atomic.Uint64            // number of calls of Arm so far
 
@@ -282,7 +283,11 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	if t.pool == nil {
 		t.pool = newPool(t.budget, t.unit())
 	}
-	t.pool.warm(warmBytes)
+	if t.pool.recycles = t.fine.Load(); t.pool.recycles {
+		t.pool.warm(hotBytes)
+	} else {
+		t.pool.warm(warmBytes)
+	}
 	t.full = full || t.base == 0
 	t.arms.Add(1)
 	t.inPause = 0
@@ -503,8 +508,8 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 		if err != nil {
 			return err
 		}
-	case t.armed.Load():
-		s := stepAt(ref, ch, unit, ch.hot == t.arms.Load())
+	case t.armed.Load() || t.fine.Load():
+		s := t.stepAt(ref, ch, unit, ch.hot == t.arms.Load())
 		if first, n = s.first, s.n; s.whole {
 			first, n = 0, ref.region.unitCount(ref.index)
 		}
@@ -532,7 +537,7 @@ func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
 	ch.open.add(first, n)
 	ch.opens++
 	ch.wide.Store(ch.open.count() == ref.region.unitCount(ref.index))
-	ch.touched = t.cuts.Load() + 1
+	ch.mark(t.cuts.Load()+1, &ch.open)
 	if !ch.listed {
 		ch.listed = true
 		t.list(ref)

@@ -17,7 +17,7 @@ type slab struct {
 // Preconditions: the chunk is locked, and c still has to sweep it.
 func (c *Snapshot) saveStep(ref chunkRef, ch *chunk, unit int) (first, n int, err error) {
 	count := ref.region.unitCount(ref.index)
-	s := stepAt(ref, ch, unit, ch.hot == c.arm)
+	s := c.tracker.stepAt(ref, ch, unit, ch.hot == c.arm)
 	c.copyAhead(ref, s.direction)
 	if s.whole {
 		if err := c.saveWhole(ref, ch, s.certain); err != nil && !errors.Is(err, ErrOverBudget) {

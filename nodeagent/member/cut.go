@@ -114,8 +114,12 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 // readyPauseBudget limits how long a round waits for readyPause, on which it does not depend.
 const readyPauseBudget = 2 * time.Second
 
-// readyPause does as much of a guest's pause beforehand as its machine can.
+// readyPause does as much of a guest's pause beforehand as its machine can. A lean round does without: that
+// work takes QEMU several times as long as it spares the pause.
 func (s *session) readyPause(ctx context.Context, g *guestCut) error {
+	if s.lean {
+		return nil
+	}
 	limited, cancel := context.WithTimeout(ctx, readyPauseBudget)
 	defer cancel()
 	if err := g.Machine.ReadyPause(limited); err != nil && ctx.Err() == nil {

@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
@@ -81,6 +82,15 @@ func (w *worker) aimAtTier(stable *repository.Repository, t round.Transient) (
 	return repo, end, nil
 }
 
+// leanWithin is the longest time between two rounds for which it pays to track single pages.
+const leanWithin = 2 * time.Second
+
+// isLean reports whether a round is one of a quick series of transient ones. It then has little to store, and does that
+// at once, because held frames and the next round wait for it.
+func (w *worker) isLean(o round.Options) bool {
+	return o.IsTransient() && time.Since(w.keptAt) < leanWithin
+}
+
 // moveTo makes the images usable in repo. Unless drained is nil, they then need no stable packs but those of drained.
 // Leaves that cannot be moved count as written; a volume for which that is not possible is captured in full.
 func (b ownedBaseline) moveTo(repo *repository.Repository, drained map[tier.Object]*repository.Image) {
@@ -107,7 +117,7 @@ func (w *worker) keep(epoch round.Epoch) error {
 		v.keep()
 		v.base.epoch = e
 	}
-	w.pending, w.kept = nil, e
+	w.pending, w.kept, w.keptAt = nil, e, time.Now()
 	releases := w.begun.Options.Transient.Releases && known
 	switch {
 	case known && !w.begun.Options.IsTransient():

@@ -52,8 +52,11 @@ func (s *session) trackers() (all []*capture.Tracker) {
 // usage is how long the threads of a guest have run, and how long they have waited for a processor.
 type usage struct{ ran, waited time.Duration }
 
-func usageOf(g *guestCut) (u usage) {
-	u.ran, u.waited = scheduled(g.Machine.PID())
+// usageOf returns zero in a lean round, for which the reading would cost too much.
+func (s *session) usageOf(g *guestCut) (u usage) {
+	if !s.lean {
+		u.ran, u.waited = scheduled(g.Machine.PID())
+	}
 	return u
 }
 
@@ -73,7 +76,7 @@ func (u usage) beyond(calm usage) time.Duration {
 // estimateLoss enters in a guest's report how much work it has lost since the round began. Write faults count
 // since the last report, because each checkpoint also causes those that track the writes after it.
 func (w *worker) estimateLoss(g *guestCut) {
-	now := usageOf(g)
+	now := w.session.usageOf(g)
 	crowded := now.since(g.usage).beyond(g.usage.since(w.usage[g.Spec.Name]))
 	w.usage[g.Spec.Name] = now
 	var faults time.Duration

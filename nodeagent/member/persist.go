@@ -38,7 +38,9 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		return nil, err
 	}
 	progress(0, s.rawBytes())
-	s.node.Pacer.LetCatchUp(s.urgent)
+	if !s.lean {
+		s.node.Pacer.LetCatchUp(s.urgent)
+	}
 	meter := storage.NewMeter(s.rawBytes(), progress)
 	image := &api.NodeImage{Node: s.node.Host.Node, QemuVersion: s.node.QEMU}
 	// Live captures come first, for all guests at once: if pre-images have filled the budget, a
@@ -169,7 +171,12 @@ func (s *session) urgent() bool {
 
 // paced runs a piece of background work, and rests afterwards if running guests need the processors and
 // no guest waits for the work.
-func (s *session) paced(work func() error) error { return s.node.Pacer.Do(s.urgent, work) }
+func (s *session) paced(work func() error) error {
+	if s.lean {
+		return work()
+	}
+	return s.node.Pacer.Do(s.urgent, work)
+}
 
 // rawBytes returns how many bytes persist will process.
 func (s resumedSession) rawBytes() uint64 {

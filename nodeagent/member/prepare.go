@@ -61,7 +61,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	s := &session{
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
 		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
-		disks: &w.disks, baseline: w.baseline, endTier: endTier,
+		disks: &w.disks, baseline: w.baseline, endTier: endTier, lean: w.isLean(a.Options),
 	}
 	if a.Options.Cut == round.CutBarrier {
 		s.between = stepChannels
@@ -78,7 +78,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
 	for _, g := range s.guests {
-		g.usage = usageOf(g)
+		g.usage = s.usageOf(g)
 	}
 	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
 		if err := r.node.Lazy.AwaitOverlays(ctx, g, lazyPatience); err != nil {

@@ -37,6 +37,7 @@ type session struct {
 	cluster *guest.Cluster
 	epoch   uint64
 	options round.Options
+	lean    bool          // see worker.isLean
 	budget  time.Duration // how long a guest may be paused
 	writer  *repository.Writer
 	scratch int64  // disk space reserved for the guests' disks, in bytes

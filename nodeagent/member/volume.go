@@ -99,6 +99,7 @@ func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) err
 		switch {
 		case err == nil:
 			mode, g.tracking = round.ModeLive, t
+			t.tracker.SetFine(s.lean)
 			g.volumes = append(g.volumes, &volume{
 				Volume: t.volume(g.Guest), mode: round.ModeLive, step: stepProtect, base: &t.base, instant: capture.Nothing{},
 			})
@@ -252,7 +253,7 @@ func (s *session) putOptions(g *guestCut, v *volume, o capture.Object, opt repos
 	opt.Refer, opt.Prefer = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files()
 	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
 	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
-		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData && !s.options.IsTransient()
+		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData || s.lean
 	}
 	if v.step == stepProtect && !s.options.Full && !s.options.Audit {
 		opt.Ahead = g.tracking.ahead.of(o.Name)

@@ -36,6 +36,7 @@ type worker struct {
 	// The same goroutine owns these:
 	source    *tier.Source    // the cluster's way into the tier
 	begun     round.Action    // that has prepared the last round
+	keptAt    time.Time       // when kept was set
 	kept      uint64          // epoch of the last round that it has seen committed; 0: none
 	committed uint64          // the same for direct rounds
 	base      uint64          // the only stable checkpoint that the baselines of kept need; 0: unknown

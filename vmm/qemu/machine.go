@@ -16,6 +16,7 @@ import (
 	"fermata/protocol/wait"
 	"fermata/vmm"
 	"fermata/vmm/process"
+	"fermata/vmm/qemu/cpuid"
 	"fermata/vmm/qemu/devstate"
 	"fermata/vmm/qemu/disk"
 	"fermata/vmm/qemu/hardware"
@@ -61,6 +62,7 @@ type Machine struct {
 	saver devstate.Saver // guarded by turn
 
 	pause atomic.Pointer[monitor.Pause] // from this handle's Stop to its Continue, else nil; changed under turn
+	gap atomic.Pointer[cpuid.Gap] // nil until it is known; QEMU filters features only when it creates a processor
 }
 
 // newMachine returns a handle on the machine of s. It takes ownership of proc and mon.
@@ -170,11 +172,14 @@ func (m *Machine) fingerprint(ctx context.Context) (Fingerprint, error) {
 		return d, err
 	}
 	d.QEMU = version.String()
-	gap, err := hardware.CPUGap(ctx, m.monitor)
-	if err != nil {
-		return d, err
+	if m.gap.Load() == nil {
+		gap, err := hardware.CPUGap(ctx, m.monitor)
+		if err != nil {
+			return d, err
+		}
+		m.gap.Store(&gap)
 	}
-	d.setGap(m.state.Config.visibleGap(gap))
+	d.setGap(m.state.Config.visibleGap(*m.gap.Load()))
 	err = m.owner.refresh(ctx, m.disks, &d)
 	return d, err
 }
