@@ -94,6 +94,12 @@ func (r *Runner) delete(ctx context.Context, name string) error {
 	if err := r.checkDeletable(ctx, name); err != nil {
 		return err
 	}
+	// Checkpoints outlive their cluster, but transient ones cannot. Their nodes may never return, though.
+	if err := r.Tiers.Empty(ctx, name); ctx.Err() != nil {
+		return context.Cause(ctx)
+	} else if err != nil {
+		r.Logger.Warn("the transient checkpoints are deleted with their cluster", "cluster", name, "error", err)
+	}
 	release, err := r.Term.Claim(ctx, name, term.Work{Text: "delete"})
 	if err != nil {
 		return err

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -188,23 +186,39 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 }
 
 // storePart asks one holder after the other to store a part.
+//
+// On error: the class is corrupt only if all of them say so.
 func (t *Tiers) storePart(ctx context.Context, p *api.HeldPart, base uint64, progress func(*api.Event)) (
-	image *api.NodeImage, err error,
+	*api.NodeImage, error,
 ) {
 	end, err := t.Rounds.Turn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
+	var failure error
 	for _, h := range p.GetHolders() {
-		image, err = t.follow(ctx, h, stepDrain, progress, func(ctx context.Context, c api.TierClient) (updates, error) {
+		image, err := t.follow(ctx, h, stepDrain, progress, func(ctx context.Context, c api.TierClient) (updates, error) {
 			return c.DrainPart(ctx, &api.DrainPartRequest{Part: p, Base: base})
 		})
-		if class := fault.ClassOf(err); ctx.Err() != nil || class != fault.Unavailable && class != fault.Unknown {
-			break
+		if err == nil && h.GetNode() != p.GetPart().GetNode() {
+			// The part's own node may have stored it as well, and would then build on packs that no manifest names.
+			return image, t.update(ctx, p.GetPart().GetId().GetCluster(), func(c *store.Cluster) error {
+				if c.Tier.Base < p.GetPart().GetId().GetEpoch() {
+					c.Tier.Base = 0
+				}
+				return nil
+			})
+		}
+		class := fault.ClassOf(err)
+		if ctx.Err() != nil || class != fault.Unavailable && class != fault.Unknown && class != fault.Corrupt {
+			return image, err
+		}
+		if failure == nil || class != fault.Corrupt {
+			failure = err
 		}
 	}
-	return image, err
+	return nil, failure
 }
 
 // drained records a drain whose manifest is committed, which lets the nodes free their packs. It waits for an operation
@@ -238,7 +252,7 @@ func (t *Tiers) failed(ctx context.Context, cluster string, k tier.Checkpoint, c
 	abandons := damaged || !kept && (c.Tier.Base > k.Epoch || c.Since > k.Epoch)
 	if abandons {
 		id := round.ID{Cluster: cluster, Epoch: round.Epoch(k.Epoch)}
-		if _, err := t.Archive.Closing(id).Settle(ctx, "the drain has failed"); err != nil { // lets sweeps free its packs
+		if err := t.Archive.GiveUp(ctx, id, "the drain has failed"); err != nil {
 			return err
 		}
 	}
@@ -251,47 +265,4 @@ func (t *Tiers) failed(ctx context.Context, cluster string, k tier.Checkpoint, c
 		}
 		return nil
 	})
-}
-
-// Empty leaves nothing of a cluster that has stopped in the tiers of the nodes that answer. It drains the newest
-// checkpoint first, unless the work of the cluster's job is done.
-func (t *Tiers) Empty(ctx context.Context, cluster string) error {
-	c, err := t.Store.Cluster(ctx, cluster)
-	if err != nil || len(c.Tier.Partners) == 0 {
-		return err
-	}
-	if !c.Job.Void {
-		_, err := t.Drain(ctx, cluster, history.Automatic, func(*api.Event) {})
-		if err != nil && !errors.Is(err, ErrNothing) {
-			return err
-		}
-	}
-	holders, err := t.Store.NodesNamed(ctx, c.Holders())
-	if err != nil {
-		return err
-	}
-	var keep tier.Keep
-	err = t.update(ctx, cluster, func(now *store.Cluster) error {
-		if now.Since != c.Since || now.ShouldRun() || t.Term.Claimed(cluster) != "" {
-			return fault.New(fault.Busy, "cluster %s is in use again", cluster)
-		}
-		now.Tier = store.Tier{Ledger: tier.Ledger{Closed: now.Epoch}, Cost: now.Tier.Cost}
-		keep = now.Tier.Keep()
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	var calls sync.WaitGroup
-	for _, n := range holders {
-		if client, err := t.client(holderOf(n)); err == nil && n.GetAlive() {
-			calls.Go(func() { // a node that misses this call is told with its next heartbeat
-				_, _ = nodeconn.Once(ctx, silence, func(ctx context.Context) (*api.TrimTierReply, error) {
-					return client.TrimTier(ctx, api.TierKeepOf(cluster, keep))
-				})
-			})
-		}
-	}
-	calls.Wait()
-	return nil
 }

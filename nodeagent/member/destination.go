@@ -60,7 +60,8 @@ func (w *worker) aimAtTier(stable *repository.Repository, t round.Transient) (
 ) {
 	r, drained := w.rounds, tier.Stable{}
 	if w.base != t.Base {
-		if drained = w.source.Stable(); w.base == 0 || drained.Epoch != t.Base {
+		var known bool
+		if drained, known = w.source.Stable(t.Base); w.base == 0 || !known {
 			return nil, nil, fault.New(fault.Mismatch, "the guests have no stable checkpoint to build on")
 		}
 	}

@@ -3,11 +3,14 @@ package member
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
+	"fermata/imageio/pack"
+	"fermata/imageio/packstore"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
@@ -122,6 +125,8 @@ func (w *worker) takeOver(ctx context.Context, all []*Restored, packs []string) 
 	if len(all) == 0 && len(packs) == 0 {
 		return
 	}
+	ids, _ := packstore.ParseIDs(packs)                   // the restore has checked them
+	inTier := slices.ContainsFunc(ids, pack.ID.Transient) // then no stable checkpoint can build on the origins
 	o := &originSearch{done: make(chan struct{})}
 	add := func(base *baseline, tracker *capture.Tracker) {
 		for key, origin := range base.origins {
@@ -145,7 +150,7 @@ func (w *worker) takeOver(ctx context.Context, all []*Restored, packs []string) 
 		defer close(o.done)
 		defer o.hurry()
 		_ = wait.For(delay, originDelay) // its early end is no error
-		if err := w.findOrigins(ctx, o.all, packs); err != nil && ctx.Err() == nil {
+		if err := w.findOrigins(ctx, o.all, packs); err != nil && ctx.Err() == nil && !inTier {
 			w.rounds.node.Host.Log.Warn("the next checkpoint reads restored guests in full",
 				"cluster", w.rounds.cluster.Name, "error", err)
 		}

@@ -21,6 +21,8 @@ type Object struct{ Guest, Kind, Name string }
 type Stable struct {
 	Epoch  uint64
 	Images map[Object]*repository.Image
+
+	earlier *Stable // a round may still name that one when the next drain has stored its part
 }
 
 // SetStable notes a direct checkpoint, so that the next drain need not read its trees.
@@ -32,8 +34,14 @@ func (src *Source) SetStable(stable Stable) {
 	}
 }
 
-// Stable returns what SetStable has noted, or what this node has drained since.
-func (src *Source) Stable() Stable { return src.store.stableOf(src.chain.Cluster) }
+// Stable returns a checkpoint if it is among the last two that SetStable has noted or that this node has drained.
+func (src *Source) Stable(epoch uint64) (_ Stable, known bool) {
+	s := src.store.stableOf(src.chain.Cluster)
+	if s.Epoch != epoch && s.earlier != nil {
+		s = *s.earlier
+	}
+	return s, s.Epoch == epoch
+}
 
 // Close ends the source. Its parts stay.
 func (src *Source) Close() {
@@ -88,6 +96,7 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 	}
 	s.mu.Lock()
 	if was, runs := s.stable[e.Cluster]; runs && was.Epoch <= e.Epoch && p.GetNode() == s.cfg.Node {
+		was.earlier, d.stored.earlier = nil, &was
 		s.stable[e.Cluster] = d.stored
 	}
 	s.mu.Unlock()

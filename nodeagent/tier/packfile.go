@@ -124,8 +124,9 @@ func (t *packFS) receive(id pack.ID, copyTo func(io.Writer) error) error {
 	return nil
 }
 
-// chunkBytes is the most that one message carries of a pack.
-const chunkBytes = 1 << 20
+// chunkBytes is the most that one message carries of a pack. The message then fits a small buffer of gRPC's pool, and
+// its copies stay in the processor's cache.
+const chunkBytes = 32<<10 - 128
 
 // eachChunk reads a pack. A chunk is valid until send returns.
 func (s *Store) eachChunk(id pack.ID, send func(*api.PackChunk) error) error {

@@ -22,8 +22,8 @@ const silence = 10 * time.Second
 
 var errSilent = fault.New(fault.Unavailable, "no answer for %s", silence)
 
-// window lets a few chunks be in flight. A fixed one also spares the pings by which gRPC would estimate it.
-const window = 4 * chunkBytes
+// window lets many chunks be in flight. A fixed one also spares the pings by which gRPC would estimate it.
+const window = 4 << 20
 
 // peers holds the connections to other agents.
 //

@@ -86,9 +86,10 @@ func (src *Source) Replicate(ctx context.Context, epoch uint64, t round.Transien
 	if class := fault.ClassOf(err); (class == fault.Unavailable || class == fault.Unknown) && !errors.Is(err, errSilent) {
 		reply, err = src.send(ctx, p, keepOf(t), todo) // the connection may have led to an earlier agent
 	}
-	if err == nil && len(reply.GetMissing()) > 0 { // it has lost packs that it had
+	if err == nil && len(reply.GetMissing()) > 0 { // it has lost packs that it had, and has not kept the new ones
 		todo = slices.DeleteFunc(slices.Clone(p.packs), func(id pack.ID) bool {
-			return !slices.ContainsFunc(reply.GetMissing(), func(raw []byte) bool { return slices.Equal(raw, id[:]) })
+			return src.sent[id] &&
+				!slices.ContainsFunc(reply.GetMissing(), func(raw []byte) bool { return slices.Equal(raw, id[:]) })
 		})
 		reply, err = src.send(ctx, p, keepOf(t), todo)
 	}
