@@ -49,6 +49,12 @@ var tables = map[string]table{
 		{"longest stall, ms", only("paced=true", largest("longest_stall_ms"))},
 		{"unpaced", only("paced=false", largest("longest_stall_ms"))},
 	}},
+	"tiers": {result: "tiers", command: "tiers", by: []string{"figure"}, columns: []column{
+		{"figure", label("figure")},
+		{"value", spread("value")},
+		{"peer", label("peer")},
+		{"value", spread("beside")},
+	}},
 	"disk": {result: "disk", command: "disk -n 1", where: "disks=1;written_mib=4096", by: []string{"arm"},
 		columns: []column{
 			{"method", label("arm")},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,8 +17,10 @@ import (
 	"syscall"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
 
 	"fermata/experiments/guests"
+	"fermata/protocol/thread"
 )
 
 // Outsider is a canary outside the cluster. It runs on a node, uses one of the node's bridges, and
@@ -45,12 +48,9 @@ func (l *lockedBuffer) Write(p []byte) (int, error) {
 // rate datagrams per second to each guest. guestDir contains the guests' image. The caller must
 // call End.
 func (l *Lab) StartOutsider(node, bridge, guestDir string, index int, app guests.Cluster, rate float64, complaints io.Writer) (*Outsider, error) {
-	pid, err := l.AgentPID(node)
+	pid, err := l.address(node, bridge, app.Address(index))
 	if err != nil {
 		return nil, err
-	}
-	if err := addAddress(pid, bridge, &net.IPNet{IP: app.Address(index).AsSlice(), Mask: net.CIDRMask(24, 32)}); err != nil {
-		return nil, fmt.Errorf("give bridge %s of node %s an address: %w", bridge, node, err)
 	}
 	address := app.Address(index).String()
 	network := address[:strings.LastIndex(address, ".")]
@@ -65,6 +65,36 @@ func (l *Lab) StartOutsider(node, bridge, guestDir string, index int, app guests
 	}
 	go func() { o.ended <- o.cmd.Wait() }()
 	return o, nil
+}
+
+// Outside gives a bridge of a node an address, and calls work in the node's network namespace. Goroutines that work
+// starts are not in it.
+func (l *Lab) Outside(node, bridge string, address netip.Addr, work func() error) error {
+	pid, err := l.address(node, bridge, address)
+	if err != nil {
+		return err
+	}
+	return thread.Throwaway(func() error {
+		ns, err := netns.GetFromPid(pid)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(netns.Set(ns), ns.Close()); err != nil {
+			return fmt.Errorf("enter the network of node %s: %w", node, err)
+		}
+		return work()
+	})
+}
+
+// address gives a bridge of a node an address, and returns the process ID of the node's agent.
+func (l *Lab) address(node, bridge string, address netip.Addr) (pid int, err error) {
+	if pid, err = l.AgentPID(node); err != nil {
+		return 0, err
+	}
+	if err := addAddress(pid, bridge, &net.IPNet{IP: address.AsSlice(), Mask: net.CIDRMask(24, 32)}); err != nil {
+		return 0, fmt.Errorf("give bridge %s of node %s an address: %w", bridge, node, err)
+	}
+	return pid, nil
 }
 
 // addAddress adds an address to a device in the network namespace of a process.

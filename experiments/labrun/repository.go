@@ -54,6 +54,12 @@ func (r *FaultyRepository) BytesRead() int64 { return r.fs.Bytes(faultfs.Read) }
 // SlowReads limits how fast the repository is read.
 func (r *FaultyRepository) SlowReads(bytesPerSecond int64) { r.fs.SlowReads(bytesPerSecond) }
 
+// BytesWritten returns how much has been written to the repository.
+func (r *FaultyRepository) BytesWritten() int64 { return r.fs.Bytes(faultfs.Write) }
+
+// SlowWrites limits how fast the repository is written.
+func (r *FaultyRepository) SlowWrites(bytesPerSecond int64) { r.fs.Slow(0, bytesPerSecond) }
+
 // Hang makes every operation wait until heal is called, which never fails.
 func (r *FaultyRepository) Hang() (heal func() error) {
 	gone := make(chan struct{})

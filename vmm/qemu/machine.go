@@ -62,7 +62,7 @@ type Machine struct {
 	saver devstate.Saver // guarded by turn
 
 	pause atomic.Pointer[monitor.Pause] // from this handle's Stop to its Continue, else nil; changed under turn
-	gap atomic.Pointer[cpuid.Gap] // nil until it is known; QEMU filters features only when it creates a processor
+	gap   atomic.Pointer[cpuid.Gap]     // nil until it is known; QEMU filters features only when it creates a processor
 }
 
 // newMachine returns a handle on the machine of s. It takes ownership of proc and mon.
