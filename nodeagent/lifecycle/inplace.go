@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -85,12 +86,15 @@ func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSp
 	if err != nil || status != vmm.StatusRunning && !(status == vmm.StatusPaused && g.Held()) {
 		return errors.Join(errors.New("it does not run"), err)
 	}
+	if g.Machine.State().Fingerprint.GenerationID != saved.GenerationID { // QEMU would write its own into the memory
+		return errors.New("its vmgenid differs from that of the checkpoint")
+	}
+	if bytes.Equal(g.Image.Load().GetMachine(), image.Machine) { // this QEMU has saved or loaded such an image
+		return nil
+	}
 	is, err := g.Machine.Fingerprint(ctx)
 	if err != nil {
 		return err
-	}
-	if is.GenerationID != saved.GenerationID { // QEMU would write its own into the guest's memory
-		return errors.New("its vmgenid differs from that of the checkpoint")
 	}
 	return saved.Compatible(is)
 }

@@ -78,12 +78,14 @@ func (c *Cache) put(id object.ID, data []byte) {
 	c.leaves[id], c.bytes = cached, c.bytes+len(data)
 }
 
+// zeros is never written, so it takes no memory.
+var zeros buffer
+
 // leaf returns the content of a leaf, which is as long as spare. If the Cache lacks it, read gets spare or a new
 // buffer.
 func (s Source) leaf(id object.ID, spare []byte, read func(into []byte) error) ([]byte, error) {
 	if id.IsZero() {
-		clear(spare)
-		return spare, nil
+		return zeros[:len(spare)], nil
 	}
 	size := int64(len(spare))
 	if data := s.Cache.get(id, size); data != nil {

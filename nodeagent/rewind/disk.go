@@ -26,6 +26,22 @@ func (t *diskTarget) changed(w *disk.Rewriter) extent.Set {
 	return parts.Subtract(neither).RoundOut(qcow2.ClusterBytes).Within(extent.Extent{Len: w.Size})
 }
 
+// fewLeaves is the most data of a disk that is kept in the Cache whole. That spares each further rollback the fifteen
+// commands with which QEMU is asked what has changed.
+const fewLeaves = 16
+
+func (p *Plan) verifyDisk(ctx context.Context, t *diskTarget) error {
+	disks := p.guest.Machine.Disks()
+	if all := t.data(); len(leavesIn(all)) <= fewLeaves && p.eachLeaf(ctx, t.target, all, nil) == nil {
+		return disks.CheckRecorded(ctx, t.name)
+	}
+	changes, err := disks.Changes(ctx, t.name)
+	if err != nil {
+		return err
+	}
+	return p.eachLeaf(ctx, t.target, t.changed(changes), nil)
+}
+
 // applyDisk writes the clusters of a disk that differ. A cluster that the guest has added to its overlay stays there,
 // with the content of the base image.
 func (p *Plan) applyDisk(ctx context.Context, t *diskTarget) (put int64, err error) {

@@ -3,6 +3,7 @@ package rewind
 import (
 	"context"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -16,6 +17,11 @@ import (
 type buffer = [object.LeafBytes]byte
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
+
+// piece holds as much memory as is compared at a time. Unlike a leaf, it stays in the processor's cache meanwhile.
+type piece = [128 << 10]byte
+
+var pieces = sync.Pool{New: func() any { return new(piece) }}
 
 // eachLeaf reads the leaves of a target that overlap parts, several at a time. Unless use is nil, it calls that with
 // the offset and the content of each, which use must not change or keep.
@@ -50,11 +56,17 @@ func (p *Plan) applyMemory(ctx context.Context, t *target, tracker *capture.Trac
 	}
 	var put atomic.Int64
 	err = p.eachLeaf(ctx, t, written.Union(t.differs), func(off int64, data []byte) error {
-		scratch := buffers.Get().(*buffer)
-		defer buffers.Put(scratch)
-		n, err := tracker.PutBack(ctx, t.name, off, data, scratch[:])
-		put.Add(n)
-		return err
+		scratch := pieces.Get().(*piece)
+		defer pieces.Put(scratch)
+		for want := range slices.Chunk(data, len(scratch)) {
+			n, err := tracker.PutBack(ctx, t.name, off, want, scratch[:])
+			if err != nil {
+				return err
+			}
+			put.Add(n)
+			off += int64(len(want))
+		}
+		return nil
 	})
 	return put.Load(), err
 }

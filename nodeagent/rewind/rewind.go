@@ -177,11 +177,7 @@ func (p *Plan) Verify(ctx context.Context) error {
 		}
 	}
 	for _, t := range p.disks {
-		changes, err := p.guest.Machine.Disks().Changes(ctx, t.name)
-		if err == nil {
-			err = p.eachLeaf(ctx, t.target, t.changed(changes), nil)
-		}
-		if err != nil {
+		if err := p.verifyDisk(ctx, t); err != nil {
 			return fmt.Errorf("disk %s: %w", t.name, err)
 		}
 	}

@@ -94,13 +94,29 @@ func (d *Disks) Changes(ctx context.Context, disk string) (*Rewriter, error) {
 	return w, errors.Join(err, d.tidy(ctx))
 }
 
-func (d *Disks) changes(ctx context.Context, disk string) (w *Rewriter, err error) {
+// CheckRecorded returns the error of Changes if the writes to a disk are not known. It is much cheaper.
+func (d *Disks) CheckRecorded(ctx context.Context, disk string) error {
+	if err := d.change(ctx); err != nil {
+		return err
+	}
+	defer d.changing.Release(1)
+	_, err := d.recorded(ctx, disk)
+	return err
+}
+
+// recorded is look for a disk whose writes must be known.
+func (d *Disks) recorded(ctx context.Context, disk string) (*Snapshot, error) {
 	s, err := d.look(ctx, disk)
+	if err == nil && s.since.id == "" {
+		err = fmt.Errorf("%w: the writes to disk %s are not known", vmm.ErrUnsupported, disk)
+	}
+	return s, err
+}
+
+func (d *Disks) changes(ctx context.Context, disk string) (w *Rewriter, err error) {
+	s, err := d.recorded(ctx, disk)
 	if err != nil {
 		return nil, err
-	}
-	if s.since.id == "" {
-		return nil, fmt.Errorf("%w: the writes to disk %s are not known", vmm.ErrUnsupported, disk)
 	}
 	if err := d.listen(ctx); err != nil {
 		return nil, err
@@ -185,14 +201,19 @@ func (w *Rewriter) WriteAt(ctx context.Context, p []byte, off int64) error {
 // Close gives the disk back to its device.
 func (w *Rewriter) Close(ctx context.Context) error {
 	s, err := w.snapshot, w.disk.Close()
+	exports := []*qmp.Call{deleteExport(s.id + view), deleteExport(s.id + layers)}
 	if w.base != nil {
-		err = errors.Join(err, w.base.Close())
+		exports, err = append(exports, deleteExport(s.id+backing)), errors.Join(err, w.base.Close())
 	}
 	d := s.disks
 	if err := errors.Join(err, d.change(ctx)); err != nil {
 		return err
 	}
 	defer d.changing.Release(1)
+	// The care that unexport takes not to hold up a guest is wasted on a paused one. It only has to wait, then.
+	if err := d.Monitor.Batch(ctx, exports...); err != nil {
+		return err
+	}
 	err = d.unexport(ctx, func(name string) bool {
 		id, _, _ := parse(name)
 		return id == s.id

@@ -178,6 +178,10 @@ func deleteNode(name string) *qmp.Call {
 	return &qmp.Call{Name: "blockdev-del", Arguments: map[string]string{"node-name": name}}
 }
 
+func deleteExport(id string) *qmp.Call {
+	return &qmp.Call{Name: "block-export-del", Arguments: map[string]string{"id": id, "mode": "hard"}}
+}
+
 // unfilter returns the command that makes a device use its disk again instead of our filter.
 func (d *Disks) unfilter(ctx context.Context, b blockInfo, nodes []node) (*qmp.Call, error) {
 	if disk, err := d.below(ctx, b.Inserted.Node); err != nil || disk != "" {
@@ -282,7 +286,7 @@ func (d *Disks) unexport(ctx context.Context, is func(string) bool) error {
 			if err := answered(); err != nil {
 				return false, err
 			}
-			err := d.Monitor.Execute(ctx, "block-export-del", map[string]string{"id": e.ID, "mode": "hard"}, nil)
+			err := d.Monitor.Batch(ctx, deleteExport(e.ID))
 			var refused *qmp.Error // if the owner of the machine has just removed it
 			if err != nil && !errors.As(err, &refused) {
 				return false, err
