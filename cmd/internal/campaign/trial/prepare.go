@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
@@ -45,10 +44,7 @@ func unprepared(f *scenario.File, phase string, s scenario.Step, r result) error
 	if r.late || phase == "ready" && (s.Forbid == nil || r.verdict != outcome.Fail) {
 		class = fault.Deadline
 	}
-	if lines := strings.Split(strings.TrimSpace(r.output), "\n"); lines[len(lines)-1] != "" {
-		reason += ", after it printed " + quote(lines[len(lines)-1])
-	}
-	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(reason))
+	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(withLastLine(reason, r.output)))
 }
 
 // Rehearse asks the coordinator whether it could inject the faults of the file, and changes nothing. Its refusals come

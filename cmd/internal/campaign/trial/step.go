@@ -53,6 +53,16 @@ func describe(what, name, guest, reason string) string {
 	return what + " " + quote(name) + guest + ": " + reason
 }
 
+// withLastLine adds the last line of a step's output to the reason for its failure, unless that quotes it already.
+func withLastLine(reason, output string) string {
+	output = strings.TrimSpace(output)
+	last := output[strings.LastIndexByte(output, '\n')+1:]
+	if last == "" || strings.HasSuffix(reason, quote(last)) {
+		return reason
+	}
+	return reason + ", after it printed " + quote(last)
+}
+
 // attempt does a step once, in one guest or on the host.
 func (v *visit) attempt(ctx context.Context, s scenario.Step, guest string) result {
 	switch {

@@ -221,7 +221,7 @@ func (v *visit) judge(t *outcome.Trial, strikes []*strike) {
 	}
 	doubts = append(doubts, v.doubts...)
 	for _, c := range t.Checks {
-		switch reason := describe("check", c.Name, c.Guest, c.Reason); c.Verdict {
+		switch reason := describe("check", c.Name, c.Guest, withLastLine(c.Reason, c.Output)); c.Verdict {
 		case outcome.Fail:
 			if t.Verdict, t.Reason = outcome.Fail, reason; len(v.doubts) > 0 {
 				t.Reason = fmt.Sprintf("%s (after %s)", reason, v.doubts[0])

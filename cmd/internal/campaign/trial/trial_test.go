@@ -38,6 +38,7 @@ func TestVerdicts(t *testing.T) {
 	}{
 		{pass, "", passes, []string{reset}},
 		{fail, `check "false": exit status 1`, fails, nil},
+		{fail, `1, after it printed "2"`, "checks: [{host: seq 2; false}]", nil},
 		{fail, "exit status 1", fails, []string{misses}},
 		{fail, `check "exit 3"`, "checks: [{host: exit 125}, {host: exit 3}]", nil},
 		{open, "it has hit nothing", passes, []string{reset, misses}},
