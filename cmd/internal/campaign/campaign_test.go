@@ -250,6 +250,21 @@ plans:
 	}
 }
 
+func TestShrink_KeepsAFailureReliable(t *testing.T) {
+	r := newRig(t)
+	// A pause of less than 40 ms shows the bug only every other time.
+	r.run(exitFailed, r.file(boots+`confirm: 0
+checks:
+  - host: |
+      grep -q ^pause SEEN || exit 0
+      ! grep -q 'for [48]0ms' SEEN && { rm again || ! touch again; }
+plans: [{faults: [{kind: pause, guests: c, for: 80ms}]}]`))
+	got := document[outcome.Shrunk](r, 0, "shrink", r.out, "--tries", "2")
+	if !slices.Equal(got.Plan.Faults, []string{"pause guests=c for=40ms"}) || got.Plan.Failed != 2 {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestShrink_NeedsAFailureThatRepeats(t *testing.T) {
 	r := newRig(t)
 	r.run(exitFailed, r.file(boots+"plans: [{name: x}]\nconfirm: 1\nchecks: [{host: test $FERMATA_TRIAL != 1}]"))

@@ -88,8 +88,9 @@ like those of "fermata campaign run".`
 const shrinkHelp = `Search for fewer, shorter and narrower faults with which a check of a trial
 still fails. DIRECTORY has the results of the campaign.
 
-A failure may not repeat, so each candidate has --tries trials to fail. What
-remains runs that often again, and is added to the reports as a new plan. The
+A failure may not repeat, so each candidate has --tries trials. It must fail as
+often as the original does, or half as often if it has fewer faults. What
+remains has --tries trials again, and is added to the reports as a new plan. The
 command prints how often it failed, and its lines for a campaign's file.
 
 After Ctrl-C, or when --budget is spent, the same command continues from the

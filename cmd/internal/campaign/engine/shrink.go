@@ -26,7 +26,9 @@ type shrinking struct {
 	order         trial.Order
 	result        outcome.Shrunk
 	tries, budget int
-	innocent      map[string]bool // candidates that have not failed
+	failures      int             // in tries trials of the faults with which the search began
+	length        int             // of the smallest faults so far
+	rejected      map[string]bool // candidates
 }
 
 // Shrink searches for the smallest faults with which the first failed check of a trial fails again. The future does
@@ -45,7 +47,7 @@ func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int)
 	s := &shrinking{
 		Engine: e, lane: e.lane(), order: trial.Order{Number: lastTrial + 1, Plan: plan, Root: e.Results.Path},
 		result: outcome.Shrunk{Trial: t.Number, Check: t.Checks[failed].Name, Before: plan.Texts()},
-		tries:  tries, budget: budget, innocent: map[string]bool{},
+		tries:  tries, budget: budget, rejected: map[string]bool{},
 	}
 	var err error
 	if plan.Faults, err = s.search(ctx); err != nil {
@@ -74,52 +76,70 @@ func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int)
 
 func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
 	state := &s.Results.State
-	fails := func(faults []scenario.Fault) (bool, error) { return s.fails(ctx, faults) }
 	faults, resumed := state.Shrinking[s.result.Trial]
 	if !resumed {
 		faults = s.order.Plan.Faults
-		repeats, err := fails(faults)
-		if err != nil && !errors.Is(err, errBudget) {
+	}
+	for range s.tries {
+		if failed, err := s.try(ctx, faults); failed {
+			s.failures++
+		} else if err != nil && !errors.Is(err, errBudget) {
 			return nil, err
 		}
-		if !repeats {
-			return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %d trials",
-				s.result.Trial, ErrNotRepeated, s.result.Trials), "allow more with --tries and --budget")
-		}
 	}
-	faults, err := search.Shrink(faults, func(f scenario.Fault) []scenario.Fault { return f.Simpler(state.Guests) }, fails)
+	if s.failures == 0 && !resumed {
+		return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %d trials",
+			s.result.Trial, ErrNotRepeated, s.result.Trials), "allow more with --tries and --budget")
+	}
+	s.failures, s.length = max(s.failures, 1), len(faults)
+	faults, err := search.Shrink(faults,
+		func(f scenario.Fault) []scenario.Fault { return f.Simpler(state.Guests) },
+		func(candidate []scenario.Fault) (bool, error) { return s.accept(ctx, candidate) })
 	if s.result.Minimal = err == nil; errors.Is(err, errBudget) {
 		err = nil
 	}
 	return faults, err
 }
 
-func (s *shrinking) fails(ctx context.Context, faults []scenario.Fault) (bool, error) {
-	state, o := &s.Results.State, s.order
-	o.Plan.Faults = faults
-	key := o.Plan.YAML()
-	for try := 0; try < s.tries && !s.innocent[key]; try++ {
-		if s.result.Trials >= s.budget {
-			return false, errBudget
+// accept stores a candidate if it fails as often as the faults did at first. If one failure were enough, the search
+// would end with faults so short that they hardly ever hit. To be rid of a whole fault, half as often will do.
+func (s *shrinking) accept(ctx context.Context, faults []scenario.Fault) (bool, error) {
+	key, missing := scenario.Plan{Faults: faults}.YAML(), s.failures
+	if len(faults) < s.length {
+		missing = (missing + 1) / 2
+	}
+	for left := s.tries; missing > 0; left-- {
+		if s.rejected[key] || left < missing {
+			s.rejected[key] = true
+			return false, nil
 		}
-		s.result.Trials++
-		s.Observer.Doing(fmt.Sprintf("try %d, with %s", s.result.Trials, Faults(o.Plan.Texts())))
-		t, err := s.lane.run(ctx, state.Checkpoint, o)
-		if err != nil {
+		if failed, err := s.try(ctx, faults); err != nil {
 			return false, err
-		}
-		if slices.ContainsFunc(t.Checks, func(c outcome.Check) bool {
-			return c.Verdict == outcome.Fail && c.Name == s.result.Check
-		}) {
-			if state.Shrinking == nil {
-				state.Shrinking = map[int][]scenario.Fault{}
-			}
-			state.Shrinking[s.result.Trial] = faults
-			return true, s.Results.Save()
+		} else if failed {
+			missing--
 		}
 	}
-	s.innocent[key] = true
-	return false, nil
+	state := &s.Results.State
+	if state.Shrinking == nil {
+		state.Shrinking = map[int][]scenario.Fault{}
+	}
+	state.Shrinking[s.result.Trial], s.length = faults, len(faults)
+	return true, s.Results.Save()
+}
+
+// try runs one trial, and reports whether the check has failed.
+func (s *shrinking) try(ctx context.Context, faults []scenario.Fault) (bool, error) {
+	if s.result.Trials >= s.budget {
+		return false, errBudget
+	}
+	o := s.order
+	o.Plan.Faults = faults
+	s.result.Trials++
+	s.Observer.Doing(fmt.Sprintf("try %d, with %s", s.result.Trials, Faults(o.Plan.Texts())))
+	t, err := s.lane.run(ctx, s.Results.State.Checkpoint, o)
+	return err == nil && slices.ContainsFunc(t.Checks, func(c outcome.Check) bool {
+		return c.Verdict == outcome.Fail && c.Name == s.result.Check
+	}), err
 }
 
 // Faults joins the texts of faults to one line.
