@@ -67,6 +67,10 @@ demo: setup build ## checkpoint, kill and restart a cluster with a running MPI j
 demo-control: setup build ## the same without frames in flight, to show that the demo can fail
 	build/demo --control --out build/demo-control.json
 
+.PHONY: demo-faults
+demo-faults: setup ## find two real bugs of an old etcd by injecting faults, and show that they are fixed
+	$(GO) run ./experiments/faults
+
 .PHONY: demo-slurm
 demo-slurm: setup build ## lead an MPI job in a real Slurm through two time limits and a lost node
 	$(GO) run ./experiments/slurm -demo

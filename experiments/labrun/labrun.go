@@ -117,6 +117,11 @@ func (f *Failed) Error() string {
 func (l *Lab) Command(ctx context.Context, progress io.Writer, into any, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, commandBudget)
 	defer cancel()
+	return l.command(ctx, progress, into, args...)
+}
+
+// command is Command without a time limit.
+func (l *Lab) command(ctx context.Context, progress io.Writer, into any, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.Fermata, append([]string{"--lab", l.Dir}, args...)...)
 	// Interrupt the command as Ctrl-C does, which leaves guests running.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/view"
 	"fermata/experiments/printed"
 )
@@ -35,6 +36,9 @@ func TestPrinted_NamesOnlyFieldsThatExist(t *testing.T) {
 		reflect.TypeFor[printed.Cluster]():     reflect.TypeFor[view.Cluster](),
 		reflect.TypeFor[printed.Nodes]():       reflect.TypeFor[view.Nodes](),
 		reflect.TypeFor[printed.Operations]():  reflect.TypeFor[view.Operations](),
+		reflect.TypeFor[printed.Campaign]():    reflect.TypeFor[outcome.Campaign](),
+		reflect.TypeFor[printed.Trial]():       reflect.TypeFor[outcome.Trial](),
+		reflect.TypeFor[printed.Shrunk]():      reflect.TypeFor[outcome.Shrunk](),
 	} {
 		wanted, exist := jsonPaths("", read), jsonPaths("", written)
 		if len(wanted) < 2 {

@@ -23,7 +23,7 @@ type load struct {
 }
 
 // run writes through one member, waits for gap, and reads through the other two. Each step takes the next member. The
-// last reads are repeated until they succeed, so that a run never ends without having checked anything.
+// last reads are repeated until one succeeds, so that a run never ends without having checked anything.
 func (l *load) run(out io.Writer, steps int, gap time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -35,10 +35,12 @@ func (l *load) run(out io.Writer, steps int, gap time.Duration) {
 		} else {
 			fmt.Fprintf(out, "write %d through member %d: %v\n", l.written, 1+step%members, err)
 		}
-		time.Sleep(gap)
-		for _, i := range []int{(step + 2) % members, (step + 1) % members} {
-			for l.check(out, i) != nil && step == steps-1 {
-				time.Sleep(gap)
+		fmt.Fprintln(out, "step", 1+step, "has written")
+		for {
+			time.Sleep(gap)
+			first, second := l.check(out, (step+2)%members), l.check(out, (step+1)%members)
+			if first == nil || second == nil || step < steps-1 {
+				break
 			}
 		}
 	}

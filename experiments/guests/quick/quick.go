@@ -34,7 +34,6 @@ type Image struct {
 // Program is a Go program that becomes /bin/NAME.
 type Program struct {
 	Name, Package string
-	Module        string // directory of the module that requires Package; empty: Fermata's
 }
 
 // Register returns the image with the replicated register.
@@ -99,7 +98,7 @@ func (im Image) write(ctx context.Context, base, root string) error {
 	access := Program{Name: "access", Package: "fermata/experiments/guests/quick/access"}
 	for _, p := range append([]Program{access}, im.Programs...) {
 		// Unlike "go build", "go run" keeps the linked binary in the build cache.
-		if _, err := deb.Output(ctx, p.Module, "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "-ldflags=-s -w",
+		if _, err := deb.Output(ctx, "", "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "-ldflags=-s -w",
 			"-exec", "cp", p.Package, filepath.Join(root, "bin", p.Name)); err != nil {
 			return err
 		}
