@@ -61,6 +61,8 @@ type Machine struct {
 	turn  *semaphore.Weighted
 	saver devstate.Saver // guarded by turn
 
+	reloaded bool // ReloadDevices was called since the last Continue; guarded by turn
+
 	pause atomic.Pointer[monitor.Pause] // from this handle's Stop to its Continue, else nil; changed under turn
 	gap   atomic.Pointer[cpuid.Gap]     // nil until it is known; QEMU filters features only when it creates a processor
 }

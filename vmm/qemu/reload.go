@@ -20,6 +20,17 @@ func (m *Machine) ReloadDevices(ctx context.Context, state []byte) error {
 		if err := m.checkStopped(ctx); err != nil {
 			return err
 		}
+		m.reloaded = true
 		return devstate.Reload(ctx, m.devices, m.saver, state)
 	})
+}
+
+// closeReloaded frees what ReloadDevices has left in QEMU. What it misses is freed after the next one.
+//
+// Preconditions: the caller has the turn.
+func (m *Machine) closeReloaded(ctx context.Context) {
+	if m.reloaded {
+		m.reloaded = false
+		_ = devstate.CloseReloaded(ctx, m.devices)
+	}
 }

@@ -3,6 +3,7 @@ package qemu_test
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"testing"
@@ -80,6 +81,24 @@ func TestReloadDevices_PutsTheCounterBack(t *testing.T) {
 			}
 			return now-saved < (left-saved)/2
 		})
+	}
+}
+
+func TestReloadDevices_LeavesNoDescriptor(t *testing.T) {
+	m, runPast := launchCounter(t, nil)
+	runPast(0)
+	state, err := m.SaveDevices(t.Context())
+	must(t, err)
+	var open []int
+	for range 5 {
+		must(t, m.ReloadDevices(t.Context(), state))
+		runPast(0)
+		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.PID()))
+		must(t, err)
+		open = append(open, len(files))
+	}
+	if open[4] >= open[0]+4 {
+		t.Errorf("QEMU has %v descriptors after each reload", open)
 	}
 }
 

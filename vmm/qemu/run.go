@@ -68,6 +68,7 @@ func (m *Machine) stopAndAsk(ctx context.Context) (*monitor.Pause, error) {
 // Continue implements vmm.Machine.
 func (m *Machine) Continue(ctx context.Context) error {
 	return m.inTurn(ctx, "continue guest", func() error {
+		defer m.closeReloaded(ctx)
 		if pause := m.pause.Load(); pause != nil {
 			return m.endPause(ctx, pause)
 		}

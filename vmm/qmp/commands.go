@@ -48,6 +48,27 @@ func (c *Client) AddFD(ctx context.Context, file *os.File) (set FDSet, err error
 	return set, err
 }
 
+// AddLabelledFD is AddFD for a set that RemoveLabelledFDs finds.
+func (c *Client) AddLabelledFD(ctx context.Context, file *os.File, label string) (set FDSet, err error) {
+	err = c.ExecuteWithFile(ctx, "add-fd", map[string]string{"opaque": label}, &set, file)
+	return set, err
+}
+
+// RemoveLabelledFDs removes all sets with a label.
+func (c *Client) RemoveLabelledFDs(ctx context.Context, label string) error {
+	var sets []struct {
+		FDSet
+		FDs []struct{ Opaque string }
+	}
+	err := c.Execute(ctx, "query-fdsets", nil, &sets)
+	for _, set := range sets {
+		if err == nil && len(set.FDs) == 1 && set.FDs[0].Opaque == label {
+			err = c.RemoveFD(ctx, set.FDSet)
+		}
+	}
+	return err
+}
+
 // RemoveFD removes a set that AddFD created. Files that QEMU has opened through
 // the set stay open.
 func (c *Client) RemoveFD(ctx context.Context, set FDSet) error {

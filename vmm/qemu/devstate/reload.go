@@ -104,6 +104,16 @@ func presentStream(ctx context.Context, saver Saver) ([]byte, error) {
 	return s.readStream()
 }
 
+// CloseReloaded makes QEMU close the states that Reload has given it. The guest must run: QEMU 7.2 keeps a descriptor
+// that is removed during a pause (monitor_fdset_cleanup in monitor/misc.c).
+func CloseReloaded(ctx context.Context, m Machine) error {
+	client, err := m.Monitor.Client(ctx)
+	if err != nil {
+		return err
+	}
+	return client.RemoveLabelledFDs(ctx, reloadName)
+}
+
 // stateNode is BlockdevOptions for an image in memory.
 type stateNode struct {
 	Driver   string          `json:"driver"`
@@ -133,7 +143,7 @@ func (m Machine) addState(ctx context.Context, stream []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	set, err := client.AddFD(ctx, file)
+	set, err := client.AddLabelledFD(ctx, file, reloadName)
 	if err != nil {
 		return m.Monitor.Explain(ctx, err)
 	}
