@@ -18,8 +18,8 @@ import (
 
 const (
 	leastTrials = 8
-	// censusPause, times the number of trials, is the time between two censuses. That makes a few hundred.
-	censusPause = 5 * time.Millisecond
+	// censusPause, times the number of trials, is the time between two censuses. That makes about a hundred.
+	censusPause = 15 * time.Millisecond
 	// noise is the growth that does not count. Heaps breathe, and a census meets a trial at any of its steps.
 	noise = 1.05
 )
@@ -69,8 +69,10 @@ func takeCensus(dir string) (census, error) {
 	now := census{}
 	for _, p := range processes {
 		miB, _ := result.MemoryMiB(p.PID, "RssAnon") // it may just have ended
-		now[holding{groupOf(p), "MiB"}] += miB
-		now[holding{groupOf(p), "descriptors"}] += float64(len(p.Files))
+		for _, group := range []string{groupOf(p), "all"} {
+			now[holding{group, "MiB"}] += miB
+			now[holding{group, "descriptors"}] += float64(len(p.Files))
+		}
 	}
 	return now, err
 }
@@ -79,7 +81,7 @@ func groupOf(p labrun.Process) string {
 	if p.Name() == result.QEMU {
 		return "QEMU"
 	}
-	for _, verb := range []string{"campaign", "coordinator", "agent"} {
+	for _, verb := range []string{"campaign", "coordinator", "agent", "data-plane"} {
 		if slices.Contains(strings.Fields(p.Command), verb) {
 			return verb
 		}

@@ -10,6 +10,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -113,5 +114,5 @@ var columns = []result.Column[row]{
 	{Name: "PASSED", Cell: func(r row) string { return strconv.Itoa(r.Passed) }},
 	{Name: "FAILED", Cell: func(r row) string { return strconv.Itoa(r.Failed) }},
 	{Name: "INCONCLUSIVE", Cell: func(r row) string { return strconv.Itoa(r.Inconclusive) }},
-	{Name: "REASON", Cell: func(r row) string { return r.Reason }},
+	{Name: "REASON", Cell: func(r row) string { return cmp.Or(r.Reason, "-") }},
 }

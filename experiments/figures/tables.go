@@ -202,6 +202,20 @@ var tables = map[string]table{
 		{"steps", sum("steps")},
 		{"deliberate bugs found", only("bug=*;invariant=*", count)},
 	}},
+	"campaign": {result: "campaign", command: "campaign", by: []string{"of"}, columns: []column{
+		{"guests", label("of")},
+		{"booted, s", only("quantity=fresh trial, s", spread("values"))},
+		{"rewound, s", only("quantity=rewound trial, s", spread("values"))},
+		{"between trials, ms", only("quantity=between trials, ms", spread("values"))},
+	}},
+	"campaign-long": {result: "campaign-long", command: "campaign -parts endurance", columns: []column{
+		{"passed", only("quantity=passed", sum("values"))},
+		{"failed", only("quantity=failed", sum("values"))},
+		{"MiB, early", only("of=all;quantity=early MiB", median("values"))},
+		{"late", only("of=all;quantity=late MiB", median("values"))},
+		{"descriptors, early", only("of=all;quantity=early descriptors", median("values"))},
+		{"late", only("of=all;quantity=late descriptors", median("values"))},
+	}},
 	"database": {result: "database", command: "database", columns: []column{
 		{"checkpoints", largest("checkpoints")},
 		{"restarts", count},
