@@ -30,7 +30,7 @@ const (
 var (
 	clusters = &gauge{"fermata_clusters", "Clusters by the state that operations have left them in.", []string{"state"}}
 	age      = &gauge{
-		"fermata_cluster_checkpoint_age_seconds", "Time since the newest checkpoint of a cluster that should run.",
+		"fermata_cluster_checkpoint_age_seconds", "Time since the newest checkpoint of at least this level.",
 		[]string{"cluster", "level"},
 	}
 	atRisk = &gauge{
@@ -86,6 +86,7 @@ type group struct {
 	levels   map[string]*exposure
 	failures int
 	failed   map[string]int // by phase
+	tier     tiered
 }
 
 // census has the nodes by name.
@@ -111,7 +112,15 @@ func (n census) fails(c store.Cluster) bool {
 	return f.Causes != 0
 }
 
+// atWork reports whether a cluster should run, and does not wait for the next attempt of its job.
+func atWork(c store.Cluster) bool {
+	return c.ShouldRun() && (!store.IsJobCluster(c.Name) || c.Job.Runs())
+}
+
 func (g *group) add(c store.Cluster, plan spec.Schedule, nodes census, now time.Time) {
+	if g.addTier(c, plan, nodes, now); !atWork(c) {
+		return
+	}
 	g.failures = max(g.failures, c.Checkpoints.Failures)
 	switch {
 	case c.Recovery.Phase != store.Healthy:
@@ -137,10 +146,10 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 	for _, c := range records {
 		states[c.State]++
 		label := c.Name
-		switch isJob := store.IsJobCluster(c.Name); {
-		case !c.ShouldRun(), isJob && !c.Job.Runs():
+		switch {
+		case !atWork(c) && len(c.Tier.Kept) == 0:
 			continue
-		case isJob:
+		case store.IsJobCluster(c.Name):
 			label = jobs
 		case len(groups) >= maxNamed:
 			label = others
@@ -160,6 +169,7 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 
 func (s scrape) group(label string, g *group, now time.Time) {
 	s.add(failures, float64(g.failures), label)
+	s.tiered(label, g.tier)
 	for phase, n := range g.failed {
 		s.add(down, float64(n), label, phase)
 	}

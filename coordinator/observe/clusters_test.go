@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
+	"fermata/protocol/tier"
 )
 
 var now = time.Unix(1e9, 0)
@@ -87,4 +88,18 @@ func TestClusters_NamesAreBounded(t *testing.T) {
 	if n := testutil.CollectAndCount(collector(records...), atRisk.name); n != maxNamed+1 {
 		t.Errorf("%d series, want %d and one for the others", n, maxNamed)
 	}
+}
+
+func TestClusters_HaveAnAgeForEachLevelAndShowDrainsAfterTheirStop(t *testing.T) {
+	a, stopped := running("a", "10m, transient: 1s", time.Minute), running("stopped", "10m, transient: 1s", time.Minute)
+	a.Tier.Kept = []tier.Checkpoint{{Epoch: 3, Parts: 1, Begun: now.Add(-2 * time.Second), TierBytes: 700}}
+	a.Tier.Partners = map[string]string{"alive": "lost"}
+	stopped.State, stopped.Tier = api.ClusterState_CLUSTER_STATE_STOPPED, a.Tier
+	stopped.Tier.DrainProblem = "no space"
+	c := collector(a, stopped)
+	wantSeries(t, c, age, `{cluster="a",level="stable"} 60`, `{cluster="a",level="transient"} 2`)
+	wantSeries(t, c, interval, `{cluster="a",level="stable"} 600`, `{cluster="a",level="transient"} 1`)
+	wantSeries(t, c, unprotected, `{cluster="a"} 1`, `{cluster="stopped"} 0`)
+	wantSeries(t, c, undrained, `{cluster="a"} 700`, `{cluster="stopped"} 700`)
+	wantSeries(t, c, stuck, `{cluster="a"} 0`, `{cluster="stopped"} 1`)
 }

@@ -63,7 +63,9 @@ func (o *Observer) Begin(ctx context.Context, op *api.Operation) (context.Contex
 		times, outcome := steps.Times(), outcomeOf(ctx, op, err)
 		if o.work != nil {
 			o.work.ended(op, outcome)
-			if len(times) > 0 { // otherwise a repeated request has got an earlier result
+			if op.GetKind() == history.DrainCheckpoint { // it pauses nobody
+				o.work.count(result.Report.GetCheckpoint())
+			} else if len(times) > 0 { // otherwise a repeated request has got an earlier result
 				o.work.achieved(result.Report)
 			}
 		}
@@ -71,7 +73,7 @@ func (o *Observer) Begin(ctx context.Context, op *api.Operation) (context.Contex
 			span.SetAttributes(timeline.Checkpoint.String(result.Checkpoint))
 		}
 		timeline.Finish(span, time.Now(), err)
-		if len(times) > 0 {
+		if len(times) > 0 && op.GetKind() != scheduledTransient {
 			o.log(op, outcome, times, span)
 		}
 	}

@@ -116,6 +116,7 @@ func (o state) Collect(to chan<- prometheus.Metric) {
 	}
 	s.add(leaseTTL, t.LeaseTTL.Seconds())
 	s.nodes(reports)
+	s.tiers(reports)
 	t.repository.collect(s)
 }
 

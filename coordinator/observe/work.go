@@ -24,7 +24,7 @@ func newWork() *work {
 	w := &work{
 		operations: counters("fermata_operations_total", "Operations that have ended.", "kind", "outcome"),
 		events:     counters("fermata_events_total", "Entries of the history.", "kind"),
-		bytes: counters("fermata_checkpoint_bytes_total", "Bytes of checkpoints: all memory and disks (raw), "+
+		bytes: counters("fermata_checkpoint_bytes_total", "Bytes of stable checkpoints: all memory and disks (raw), "+
 			"without pages of zeros (non-zero), after deduplication (new), and after compression (stored).", "stage"),
 		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "fermata_operation_seconds", Help: "Duration of operations that have succeeded.", Buckets: long,
@@ -33,20 +33,22 @@ func newWork() *work {
 			Name: "fermata_operation_step_seconds", Help: "Duration of the steps of operations.", Buckets: long,
 		}, []string{"kind", "step"}),
 		pauses: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "fermata_pause_seconds", Help: "Pause of each guest in each committed checkpoint.", Buckets: short,
+			Name: "fermata_pause_seconds", Help: "Pause of each guest in the checkpoints of the history.", Buckets: short,
 		}),
 		skews: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "fermata_skew_seconds", Help: "Time between the first and the last cut of a checkpoint.", Buckets: short,
 		}),
 		lostWork: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "fermata_lost_work_seconds_total", Help: "Time by which automatic recoveries have set clusters back.",
+			Name: "fermata_lost_work_seconds_total", Help: "Time by which recoveries have set clusters back.",
 		}),
 	}
 	// Prometheus sees no increase in a series that begins with 1.
 	for _, kind := range history.Kinds() {
 		w.events.WithLabelValues(kind)
 	}
-	for _, kind := range []string{history.Checkpoint, history.Restart, history.Recovery} {
+	for _, kind := range []string{
+		history.Checkpoint, history.Restart, history.Recovery, history.DrainCheckpoint, scheduledTransient,
+	} {
 		w.operations.WithLabelValues(kind, done)
 		w.operations.WithLabelValues(kind, failed)
 		w.durations.WithLabelValues(kind)
@@ -85,6 +87,9 @@ func (w *work) achieved(result *api.Event) {
 }
 
 func (w *work) count(c *api.Checkpoint) {
+	if c.GetLevel() == api.LevelTransient {
+		return
+	}
 	w.bytes.WithLabelValues("raw").Add(float64(c.GetRawBytes()))
 	w.bytes.WithLabelValues("non-zero").Add(float64(c.GetNonZeroBytes()))
 	w.bytes.WithLabelValues("new").Add(float64(c.GetNewBytes()))

@@ -22,7 +22,7 @@ type Observer struct {
 	failures, faults               *prometheus.CounterVec
 	frames, drops                  *prometheus.CounterVec
 	lazyBytes, faultWait           prometheus.Counter
-	guests, missing                *prometheus.GaugeVec
+	guests, missing, tier          *prometheus.GaugeVec
 	held, isolated, leaseEnd       prometheus.Gauge
 
 	counted map[reading]uint64 // in the latest report; nil before the first; only Reported uses it
@@ -50,6 +50,7 @@ func New(to prometheus.Registerer) (*Observer, error) {
 			WithLabelValues(),
 		guests:   r.gauges("guests", "Guests on the node.", "state"),
 		missing:  r.gauges("lazy_missing_bytes", "Data that running guests still need from the repository.", "kind"),
+		tier:     r.gauges("tier_bytes", "Space in the node's tier.", "state"),
 		held:     r.gauges("frames_waiting", "Frames that wait for a guest or for a checkpoint.").WithLabelValues(),
 		isolated: r.gauges("isolated_clusters", "Clusters that the node has fenced.").WithLabelValues(),
 		leaseEnd: r.gauges("lease_expiry_timestamp_seconds", "When the node's lease expires; 0: it has had none.").
@@ -58,6 +59,7 @@ func New(to prometheus.Registerer) (*Observer, error) {
 	// Prometheus sees no increase in a series that begins above 0.
 	o.faults.WithLabelValues("write")
 	o.faults.WithLabelValues("missing")
+	o.drops.WithLabelValues("uplink")
 	return o, r.err
 }
 

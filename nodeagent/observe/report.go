@@ -84,6 +84,9 @@ func (o *Observer) Reported(node *api.NodeInfo) {
 	}
 	o.missing.WithLabelValues("memory").Set(float64(memory))
 	o.missing.WithLabelValues("disk").Set(float64(disks))
+	used := float64(node.GetTier().GetUsedBytes())
+	o.tier.WithLabelValues("used").Set(used)
+	o.tier.WithLabelValues("free").Set(max(float64(node.GetTier().GetSizeBytes())-used, 0))
 	o.held.Set(float64(waiting))
 	o.isolated.Set(float64(len(node.GetIsolated())))
 }

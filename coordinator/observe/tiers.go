@@ -1,0 +1,86 @@
+package observe
+
+import (
+	"time"
+
+	"fermata/coordinator/inventory"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/status"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+)
+
+var (
+	unprotected = &gauge{
+		"fermata_cluster_unprotected", "Clusters that cannot take their transient checkpoints.", []string{"cluster"},
+	}
+	undrained = &gauge{"fermata_cluster_undrained_bytes", "Data that is only in the tiers.", []string{"cluster"}}
+	draining  = &gauge{"fermata_cluster_draining", "Drains that have begun and are not complete.", []string{"cluster"}}
+	stuck     = &gauge{"fermata_cluster_drain_failed", "Clusters whose latest drain has failed.", []string{"cluster"}}
+
+	tierBytes   = &gauge{"fermata_tier_bytes", "Space in the tiers of nodes that are alive.", []string{"state"}}
+	fullestTier = &gauge{"fermata_tier_fullest_ratio", "Used share of the fullest tier.", nil}
+	brokenTier  = &gauge{"fermata_node_tier_unusable", "1 for each node that cannot use its tier.", []string{"node"}}
+)
+
+// tiered sums up the clusters of a group that use tiers.
+type tiered struct {
+	used                                    bool
+	unprotected, undrained, draining, stuck float64
+}
+
+// addTier also takes a cluster that has stopped, whose last work is only in the tiers until a drain succeeds.
+func (g *group) addTier(c store.Cluster, plan spec.Schedule, nodes census, now time.Time) {
+	var lost []*api.NodeInfo
+	if len(c.Tier.Kept) > 0 {
+		for _, name := range c.Holders() {
+			if nodes[name].Lost {
+				lost = append(lost, &api.NodeInfo{Name: name})
+			}
+		}
+	}
+	t := status.Tier(c, plan, lost, now)
+	if t == nil {
+		return
+	}
+	g.tier.used = true
+	g.tier.unprotected += truth(t.GetUnprotected() != "")
+	g.tier.undrained += float64(t.GetUndrainedBytes())
+	g.tier.draining += truth(t.GetDrainingId() != "")
+	g.tier.stuck += truth(t.GetDrainProblem() != "")
+	if !atWork(c) {
+		return
+	}
+	last := c.Checkpoints.Last // a stable checkpoint also survives the loss of a node
+	if newest, ok := c.Tier.Newest(); ok && newest.Begun.After(last) {
+		last = newest.Begun
+	}
+	every := time.Duration(t.GetIntervalMs()) * time.Millisecond
+	g.levels[api.LevelTransient] = worse(g.levels[api.LevelTransient], exposureOf(c, last, every, now))
+}
+
+func (s scrape) tiered(label string, t tiered) {
+	if t.used {
+		s.add(unprotected, t.unprotected, label)
+		s.add(undrained, t.undrained, label)
+		s.add(draining, t.draining, label)
+		s.add(stuck, t.stuck, label)
+	}
+}
+
+func (s scrape) tiers(reports []inventory.Report) {
+	var used, free, fullest float64
+	for _, r := range reports {
+		switch t := r.Node.GetTier(); {
+		case r.Lost || t.GetSizeBytes() == 0:
+		case t.GetProblem() != "":
+			s.add(brokenTier, 1, r.Node.GetName())
+		default:
+			has, size := float64(t.GetUsedBytes()), float64(t.GetSizeBytes())
+			used, free, fullest = used+has, free+max(size-has, 0), max(fullest, has/size)
+		}
+	}
+	s.add(tierBytes, used, "used")
+	s.add(tierBytes, free, "free")
+	s.add(fullestTier, fullest)
+}
