@@ -8,8 +8,8 @@ import (
 	"fermata/protocol/fault"
 )
 
-// Started reports whether Run has its addresses. It may still wait for etcd or the repository.
-func (c *Coordinator) Started() bool { return c.Addresses() != nil }
+// Started reports whether Run answers calls. There may be no leader yet.
+func (c *Coordinator) Started() bool { return c.serves.Load() }
 
 // Ping returns unless the coordinator is deadlocked. It takes the locks that all work needs, and depends on nothing
 // outside the process.

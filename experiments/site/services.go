@@ -45,6 +45,35 @@ kill -0 $plane`)
 	return err
 }
 
+// askSystemd checks that both daemons report to systemd. The start of a unit also sets the time of its watchdog, so
+// only a later time is a sign of life.
+func (s *site) askSystemd(ctx context.Context) error {
+	const script = `of() { systemctl show --property=$1 --value $unit; }
+for unit in fermata-coordinator fermata-agent; do
+	test "$(of Type) $(of WatchdogUSec) $(of StatusText)" = 'notify 2min ready' || { systemctl show $unit; exit 1; }
+	test "$(of WatchdogTimestampMonotonic)" -gt "$(of ActiveEnterTimestampMonotonic)"
+done`
+	err := await(ctx, func() error { return s.head.do(ctx, script) })
+	if err == nil {
+		s.show("the daemons tell systemd that they are ready, and feed its watchdog")
+	}
+	return err
+}
+
+func (s *site) hangAgent(ctx context.Context) error {
+	err := s.survives(ctx, `plane=$(pgrep -f '[ ]data-plane ')
+agent() { systemctl show --property=MainPID --value fermata-agent; }
+hung=$(agent)
+test $hung != 0
+kill -STOP $hung
+while now=$(agent); [ $now = $hung ] || [ $now = 0 ]; do sleep 5; done
+kill -0 $plane`)
+	if err == nil {
+		s.show("systemd replaces an agent that hangs, and guests and their network survive that")
+	}
+	return err
+}
+
 // replaceScript upgrades and removes the deb package, and then does the same with the rpm package. Debian has no
 // rpm database in which dependencies could be found.
 const replaceScript = `replace() {

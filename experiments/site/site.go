@@ -46,6 +46,8 @@ var steps = []step{
 	{"running fermata doctor", true, (*site).askDoctor},
 	{"running the first cluster of docs/install.md", true, (*site).tryFirstCluster},
 	{"starting two Linux guests under KVM", false, (*site).startGuests},
+	{"asking systemd about the daemons", false, (*site).askSystemd},
+	{"letting the agent hang", true, (*site).hangAgent},
 	{"restarting, stopping and killing the agent", true, (*site).disturbAgent},
 	{"upgrading, removing and installing the packages", true, (*site).replacePackage},
 	{"taking live checkpoints", false, (*site).checkpointLive},

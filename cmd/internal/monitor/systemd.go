@@ -25,8 +25,8 @@ const (
 
 // Systemd tells systemd that a daemon has started, what it waits for, and that it is alive (sd_notify(3)).
 //
-// The start does not wait for etcd, the repository or a coordinator, and their failure does not stop the signs of life:
-// a restart would not bring them back.
+// The start waits only briefly for etcd and the repository, and not for other daemons. Their failure does not stop the
+// signs of life: a restart would not bring them back.
 type Systemd struct {
 	socket   string
 	every    time.Duration
