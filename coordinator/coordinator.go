@@ -123,6 +123,9 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 	if c.archive, err = archive.Open(ctx, c.cfg.Repository, c.installation(), c.log); err != nil {
 		return err
 	}
+	if err := c.revocations().Load(ctx); err != nil {
+		return err
+	}
 	c.nodes = nodeconn.New(c.cfg.Identity)
 	if c.cfg.Tracer != nil {
 		c.nodes.Trace()
@@ -148,6 +151,7 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 		defer ending()
 		return c.serve(gctx, listeners, ending)
 	})
+	g.Go(func() error { return c.revocations().Follow(gctx) })
 	g.Go(func() error {
 		c.inquire(gctx)
 		return nil
@@ -377,7 +381,8 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
-		Transients: l.operations, Drains: l.tiers, Trickles: trickle.Config{
+		Transients: observe.Transients{Runner: l.operations, Observer: c.observer}, Drains: l.tiers,
+		Trickles: trickle.Config{
 			Term: t, Store: c.store, Conns: c.nodes, Rounds: drive, Archive: c.archive, Admit: admit, Clock: c.cfg.Clock,
 		},
 	})
@@ -387,6 +392,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 		return nil, err
 	}
 	t.Go(l.nodes.Watch)
+	t.Go(func() { c.revocations().Lead(t) })
 	if err := failpoint.Inject(ctx, failpoint.CoordinatorAfterElection); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@
 //	job          gives clusters to the attempts of batch jobs
 //	nodeadmin    cordons, drains and forgets nodes
 //	injections   begins, lists and clears faults in clusters
+//	revocation   spreads the list of revoked certificates
 //	inventory    knows the nodes and their leases
 //	status       answers queries, on every coordinator
 //	relay        connects callers to ports and consoles of guests

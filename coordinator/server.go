@@ -401,7 +401,11 @@ func (s *operatorServer) Attach(stream grpc.BidiStreamingServer[api.AttachReques
 
 func (s *registryServer) Register(ctx context.Context, req *api.RegisterRequest) (*api.RegisterReply, error) {
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.RegisterReply, error) {
-		return l.nodes.Register(ctx, req)
+		reply, err := l.nodes.Register(ctx, req)
+		if err == nil {
+			reply.Revocations = s.c.revocations().Exchange(req.GetNode().GetName(), req.GetRevocations())
+		}
+		return reply, err
 	})
 }
 

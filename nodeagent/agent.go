@@ -65,6 +65,8 @@ type Agent struct {
 	observer *observe.Observer // nil without metrics and traces; immutable
 	health   health
 
+	revocations revocations
+
 	typists sync.Map // its keys are the guests to whose console somebody is attached
 
 	// Set by assemble before anything is served, immutable afterwards.
@@ -89,6 +91,9 @@ func New(cfg Config) (*Agent, error) {
 	id := make([]byte, 8)
 	if _, err := rand.Read(id); err != nil {
 		return nil, fmt.Errorf("draw incarnation: %w", err)
+	}
+	if cfg.Identity != nil {
+		cfg.Identity.FollowRevocations(cfg.revocationsFile())
 	}
 	var observer *observe.Observer
 	if cfg.Metrics != nil || cfg.Tracer != nil {
@@ -184,7 +189,6 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.journal.Close()) }()
-	a.health.started.Store(true)
 	if p.qemu, err = a.probe(ctx, p.journal); err != nil {
 		return err
 	}
@@ -199,6 +203,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		return fmt.Errorf("listen for the coordinator: %w", err)
 	}
 	defer serviceListener.Close()
+	a.health.started.Store(true)
 	if p.process, err = a.openPlane(ctx); err != nil {
 		return err
 	}
@@ -281,7 +286,7 @@ func (a *Agent) openPlane(ctx context.Context) (*dataplane.Client, error) {
 		},
 	}
 	if !cfg.Settings.Plaintext {
-		cfg.Settings.Identity = a.cfg.Identity.Files()
+		cfg.Settings.Identity, cfg.Settings.Revocations = a.cfg.Identity.Files(), a.cfg.revocationsFile()
 	}
 	process := dataplane.NewClient(cfg)
 	if err := process.Connect(ctx); err != nil {

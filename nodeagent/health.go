@@ -15,7 +15,7 @@ type health struct {
 	leased  atomic.Pointer[time.Time] // when the lease expires; nil: there has been none
 }
 
-// Started reports whether Run has the state directory. It may still have to recover guests, which can take long.
+// Started reports whether Run has the state directory, QEMU and its port. It may still have to recover guests.
 func (a *Agent) Started() bool { return a.health.started.Load() }
 
 // Ping returns unless the agent is deadlocked. It takes the locks that all calls need, and depends on nothing outside

@@ -90,7 +90,7 @@ func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl ti
 		return 0, err
 	}
 	a.observer.Reported(info)
-	reply, err := api.NewRegistryClient(conn).Register(ctx, &api.RegisterRequest{Node: info, NewestFences: a.host.NewestFences()})
+	reply, err := api.NewRegistryClient(conn).Register(ctx, &api.RegisterRequest{Node: info, NewestFences: a.host.NewestFences(), Revocations: a.offerRevocations()})
 	if err != nil {
 		return 0, err
 	}
@@ -101,6 +101,7 @@ func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl ti
 	}
 	a.order(reply.GetSuperseded())
 	a.orderTrim(reply.GetTierKeeps())
+	a.learnRevocations(reply.GetRevocations())
 	return max(ttl, 3*registerRetry/10), nil
 }
 

@@ -120,7 +120,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))
-	inGroup(root, groupMachine, machine.Commands(env)...)
+	inGroup(root, groupMachine, machine.Commands(op)...)
 	inGroup(root, groupDaemon, daemon.Commands(env)...)
 	inGroup(root, groupMachine, newManualCommand())
 	root.InitDefaultCompletionCmd()

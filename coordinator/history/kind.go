@@ -22,11 +22,12 @@ const (
 	Forget           = "forget"
 	Inject           = "inject"
 	DrainCheckpoint  = "drain-checkpoint"
+	Revoke           = "revoke" // of certificates
 )
 
 var operationKinds = []string{
 	Create, Delete, Start, Stop, Checkpoint, Restart, Recovery, Policy, Verify, Scrub, DeleteCheckpoint, Retention,
-	Cordon, Uncordon, Drain, Forget, Inject, DrainCheckpoint,
+	Cordon, Uncordon, Drain, Forget, Inject, DrainCheckpoint, Revoke,
 }
 
 // The entry for the end of an operation has the operation's kind, followed by one of these.

@@ -190,6 +190,11 @@ type Store interface {
 	// only the newest so many.
 	Entries(ctx context.Context, after uint64, last int) ([]*api.HistoryEntry, error)
 
+	// Revocations returns the encoded list of revoked certificates, or no bytes.
+	Revocations(ctx context.Context) ([]byte, error)
+	// PutRevocations replaces that list. check receives the stored one, and is treated like a change function.
+	PutRevocations(ctx context.Context, f Fence, list []byte, check func(stored []byte) error) error
+
 	// Maintain keeps the store small and its records of lost nodes accurate. The leader
 	// calls it every MaintainEvery.
 	Maintain(ctx context.Context, f Fence) error

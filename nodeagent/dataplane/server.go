@@ -16,6 +16,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fencer"
+	"fermata/protocol/identity"
 	"fermata/protocol/wait"
 )
 
@@ -50,6 +51,7 @@ type Server struct {
 
 	mu         sync.Mutex
 	settings   Settings              // guarded by mu; of the fabric
+	identity   *identity.Identity    // guarded by mu; likewise; nil: plain text
 	fabric     *fabric.Fabric        // guarded by mu; nil before the first agent
 	links      net.Listener          // guarded by mu; the fabric's
 	endFabric  func()                // guarded by mu; see runFabric
@@ -308,6 +310,7 @@ func (s *Server) start(ctx context.Context, settings Settings, fail context.Canc
 	}
 	if s.fabric != nil {
 		s.settings = settings
+		settings.followRevocations(s.identity)
 		s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
 		s.fabric.SetTotalBytes(settings.FrameBytes)
 		return nil
@@ -328,7 +331,7 @@ func (s *Server) start(ctx context.Context, settings Settings, fail context.Canc
 // Preconditions: mu is held, or there is no connection yet. The same holds for runFabric.
 func (s *Server) makeFabric(settings Settings, l net.Listener) error {
 	s.log.SetLevel(hclog.LevelFromString(settings.LogLevel))
-	cfg, err := settings.fabricConfig(s.incarnation, l, s.log.Named("fabric"))
+	cfg, id, err := settings.fabricConfig(s.incarnation, l, s.log.Named("fabric"))
 	if err == nil {
 		cfg.Fenced = s.fencer.Fenced
 		s.fabric, err = fabric.New(cfg)
@@ -336,7 +339,7 @@ func (s *Server) makeFabric(settings Settings, l net.Listener) error {
 	if err != nil {
 		return errors.Join(err, l.Close())
 	}
-	s.settings, s.links = settings, l
+	s.settings, s.links, s.identity = settings, l, id
 	return nil
 }
 

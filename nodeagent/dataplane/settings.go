@@ -36,27 +36,37 @@ type Settings struct {
 	// FrameBytes bounds the memory of all frames together; 0 selects the fabric's default.
 	LogLevel   string `json:"log_level"`
 	FrameBytes int64  `json:"frame_bytes"`
+
+	// Revocations is the agent's file with the revoked certificates, which get no new links. It may change, too.
+	Revocations string `json:"revocations,omitempty"`
 }
 
 // fixed returns the settings that must not change.
 func (s Settings) fixed() Settings {
-	s.LogLevel, s.FrameBytes = "", 0
+	s.LogLevel, s.FrameBytes, s.Revocations = "", 0, ""
 	return s
 }
 
-// fabricConfig returns the configuration of a fabric with these settings. The fabric will own the
-// listener.
-func (s Settings) fabricConfig(incarnation string, l net.Listener, log hclog.Logger) (fabric.Config, error) {
+// fabricConfig returns the configuration of a fabric with these settings, and its identity or nil. The
+// fabric will own the listener.
+func (s Settings) fabricConfig(incarnation string, l net.Listener, log hclog.Logger) (fabric.Config, *identity.Identity, error) {
 	var id *identity.Identity
 	if !s.Plaintext {
 		var err error
 		if id, err = identity.Load(s.Identity.Cert, s.Identity.Key, s.Identity.CA); err != nil {
-			return fabric.Config{}, err
+			return fabric.Config{}, nil, err
 		}
 	}
 	cfg := FabricConfig(s.Node, incarnation, l, id, log)
 	cfg.TotalBytes = s.FrameBytes
-	return cfg, nil
+	s.followRevocations(id)
+	return cfg, id, nil
+}
+
+func (s Settings) followRevocations(id *identity.Identity) {
+	if id != nil && s.Revocations != "" {
+		id.FollowRevocations(s.Revocations)
+	}
 }
 
 // FabricConfig returns the configuration of a node's fabric. Its links authenticate both ends

@@ -35,7 +35,7 @@ func (c Config) explain(addr string, broken error) (Problem, error) {
 		return NeedsTLS, fault.New(fault.Invalid, "%s requires certificates", at)
 	case says("first record does not look like a TLS handshake"):
 		return NoTLS, fault.New(fault.Invalid, "%s does not use certificates", at)
-	case says("x509: certificate signed by unknown authority", "x509: certificate is"):
+	case says("x509: certificate signed by unknown authority", "x509: certificate is", " is revoked"):
 		return Untrusted, fault.New(fault.Denied, "%s has a certificate that %s cannot verify (%w)", at, c.Files.CA, broken)
 	case says("remote error: tls: "):
 		return Refused, fault.New(fault.Denied, "%s refuses the certificate %s (%w)", at, c.Files.Cert, broken)

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"path/filepath"
+	"slices"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
@@ -39,8 +40,13 @@ func chainOf(info credentials.AuthInfo) []*x509.Certificate {
 	return encrypted.State.PeerCertificates
 }
 
-// Leaf returns the certificate in use.
-func (i *Identity) Leaf() *x509.Certificate { return i.current().cert.Leaf }
+// Leaf returns the certificate in use. It notices a renewal at once.
+func (i *Identity) Leaf() *x509.Certificate {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.look()
+	return i.held.cert.Leaf
+}
 
 // Authority returns the certificate of the authority that has signed this identity.
 func (i *Identity) Authority() Certificate {
@@ -60,7 +66,9 @@ func (i *Identity) Revocations() Revocations {
 func (i *Identity) FollowRevocations(path string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.lists = append(i.lists, listFile{path: path})
+	if !slices.ContainsFunc(i.lists, func(f listFile) bool { return f.path == path }) {
+		i.lists = append(i.lists, listFile{path: path})
+	}
 	i.lookAtLists()
 }
 
@@ -69,7 +77,7 @@ func (f Files) revocations() string { return filepath.Join(filepath.Dir(f.CA), R
 // Learn enforces an encoded list from now on, unless i knows a newer one.
 func (i *Identity) Learn(der []byte) error {
 	list, err := i.Authority().ParseRevocations(der)
-	if err != nil {
+	if err != nil || list.Len() == 0 {
 		return err
 	}
 	i.mu.Lock()

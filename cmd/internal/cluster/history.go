@@ -31,7 +31,30 @@ who asked for them, guests that have ended, lost nodes, fencing, damage and new
 leaders. Events of nodes and leaders belong to no cluster.
 
 With --follow, the command prints new events until you interrupt it, also after
-a change of the leader. With -o json, it then prints one event on each line.`,
+a change of the leader. With -o json, it then prints one event on each line.
+
+The kinds of events:
+  KIND-done,          an operation has ended: create, delete, start, stop,
+  KIND-failed         checkpoint, restart, recovery, policy, verify, scrub,
+                      delete-checkpoint, drain-checkpoint, retention, cordon,
+                      uncordon, drain, forget, inject or revoke
+  fault-ended         an injected fault is undone
+  node-lost           the lease of a node has expired
+  node-back           the node has registered again
+  guest-exited        a guest has ended; also guest-panicked, guest-hung and
+                      guest-powered-off
+  guest-waiting       its lazy memory does not arrive
+  recovery-needed     a cluster has failed, and you have to decide
+  crash-loop          the coordinator has used up its attempts
+  recovery-abandoned  it has no checkpoint to recover from
+  fenced              the fence command has succeeded, or a node that is back
+                      had isolated its guests
+  checkpoint-missed   the cluster was busy for a whole interval
+  unprotected         transient checkpoints cannot be taken
+  protected           they can be taken again
+  damage              a verification or a restart has found damage
+  purge-near          needed files are near the purge age
+  leader-elected      a coordinator has begun to lead`,
 		Example:           "  fermata events demo\n  fermata events --follow -o json | jq .kind",
 		Args:              verb.Names("[CLUSTER]"),
 		ValidArgsFunction: o.completeClusters,

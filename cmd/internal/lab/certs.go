@@ -34,6 +34,7 @@ type certificateOf struct {
 func (c certificates) list() []certificateOf {
 	out := []certificateOf{
 		{"operator", identity.Request{Role: identity.RoleOperator, Name: "operator"}},
+		{"viewer", identity.Request{Role: identity.Viewer, Name: "viewer"}},
 		{"coordinator", identity.Request{Role: identity.RoleCoordinator, Name: "coordinator", Hosts: []string{hubAddress().String()}}},
 	}
 	for i := range c.nodes {

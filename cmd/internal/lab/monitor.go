@@ -53,7 +53,7 @@ func (l *lab) writePrometheusConfig() error {
 		text = fmt.Appendf(text, "- job_name: fermata-%s\n  scheme: https\n  tls_config:\n    server_name: %s\n"+
 			"    ca_file: %q\n    cert_file: %q\n    key_file: %q\n  static_configs:\n  - targets:\n",
 			role, role.HostName(), filepath.Join(certs, identity.CACertFile),
-			filepath.Join(certs, "operator.crt"), filepath.Join(certs, "operator.key"))
+			filepath.Join(certs, "viewer.crt"), filepath.Join(certs, "viewer.key"))
 		for i := range count {
 			text = fmt.Appendf(text, "    - %s\n", address(at(i), portMetrics))
 		}

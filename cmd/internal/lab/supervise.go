@@ -110,6 +110,8 @@ func (l *lab) keep(ctx context.Context, p *daemon, start func() (*daemon, error)
 		switch {
 		case p.killed():
 			l.cfg.Logger.Warn("daemon was killed, starting it again", "daemon", p.name, "reason", p.err)
+		case vital && p.err == nil:
+			return fmt.Errorf("the %s was told to end (see %s)", p.name, p.log)
 		case vital:
 			return fmt.Errorf("the %s ended: %w (see %s)", p.name, p.err, p.log)
 		default:

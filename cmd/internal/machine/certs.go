@@ -1,5 +1,5 @@
 // Package machine holds the commands that only concern the machine on which they run: doctor,
-// certs and version. They do not contact a coordinator.
+// certs and version. Only those for revocations contact a coordinator.
 package machine
 
 import (
@@ -44,21 +44,28 @@ func (d certificate) WriteTable(w io.Writer) error {
 }
 
 // Commands returns the commands of this package.
-func Commands(env *app.Env) []*cobra.Command {
+func Commands(op *verb.Operator) []*cobra.Command {
+	env := op.Env
 	return []*cobra.Command{
 		newDoctorCommand(env),
-		newCertsCommand(env),
+		newCertsCommand(op),
 		newVersionCommand(env),
 	}
 }
 
-func newCertsCommand(env *app.Env) *cobra.Command {
-	return verb.Group("certs", "Create, issue and renew certificates",
+func newCertsCommand(op *verb.Operator) *cobra.Command {
+	env := op.Env
+	return verb.Group("certs", "Create, issue, renew and revoke certificates",
 		newCertsInitCommand(env),
 		newCertsIssueCommand(env),
 		newCertsRenewCommand(env),
+		newCertsRevokeCommand(op),
+		newCertsRevokedCommand(op),
 	)
 }
+
+// issuedRoles are the roles whose certificates the authority issues.
+var issuedRoles = []string{string(identity.Viewer), string(identity.RoleOperator), string(identity.RoleCoordinator), string(identity.RoleAgent)}
 
 // certsDir returns the default of --dir, the directory of the authority.
 func certsDir(env *app.Env) string {
@@ -113,8 +120,8 @@ func newCertsIssueCommand(env *app.Env) *cobra.Command {
 person's certificate can have any name. A coordinator's has the name of its
 machine, and an agent's must have the name of its node.
 
-A viewer may read metrics, states, events, consoles and screens. A viewer cannot
-change anything, log in to guests, record frames or read specifications.
+A viewer may read metrics, states, events, consoles and screens. A viewer
+cannot change anything, log in to guests, record frames or read specifications.
 
 The command writes ROLE.crt or, for an agent, NAME.crt to the authority's
 directory, together with the key file (.key). Use --out to write to other files.`,
@@ -155,7 +162,7 @@ directory, together with the key file (.key). Use --out to write to other files.
 	c.Flags().DurationVar(&req.Validity, "validity", 0, "validity, such as 720h (default one year)")
 	c.Flags().BoolVar(&req.Replace, "replace", false, "overwrite existing files")
 	verb.Require(c, "role", "name")
-	verb.Complete(c, "role", []string{string(identity.Viewer), string(identity.RoleOperator), string(identity.RoleCoordinator), string(identity.RoleAgent)})
+	verb.Complete(c, "role", issuedRoles)
 	verb.Format(c, &format)
 	return c
 }

@@ -165,6 +165,8 @@ func (m *Monitor) registerOwn(p *probe) error {
 		}),
 	}
 	if id := m.cfg.Identity; id != nil {
+		all = append(all, gauge("fermata_revocations", "Entries of the revocation list that this daemon enforces.", nil,
+			func() float64 { return float64(id.Revocations().Len()) }))
 		for which, at := range map[string]func() time.Time{"own": id.NotAfter, "authority": id.AuthorityNotAfter} {
 			all = append(all, gauge("fermata_certificate_expiry_timestamp_seconds", "When a certificate expires.",
 				prometheus.Labels{"certificate": which}, func() float64 { return float64(at().Unix()) }))

@@ -13,6 +13,7 @@
 //	nodes/NAME         JSON record of a node's description of itself
 //	alive/NAME         empty, under the node's lease
 //	cordons/NAME       why no guests are placed on the node
+//	revocations        the list of revoked certificates, DER
 //	history/CLASS/NUMBER  JSON record of an entry of the history; CLASS is routine or other
 //
 // A heartbeat renews the lease, and writes nothing unless the node's description has changed:

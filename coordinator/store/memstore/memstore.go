@@ -38,6 +38,7 @@ type Store struct {
 	nodes      map[string]node              // guarded by mu
 	cordons    map[string]string            // guarded by mu; by node
 	entries    map[bool][]*api.HistoryEntry // guarded by mu; by whether they are routine
+	revoked    []byte                       // guarded by mu
 }
 
 type node struct {
@@ -424,6 +425,24 @@ func (s *Store) Entries(ctx context.Context, after uint64, last int) ([]*api.His
 		}
 	}
 	return store.NewestEntries(all, last), ctx.Err()
+}
+
+// Revocations implements store.Store.
+func (s *Store) Revocations(ctx context.Context) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.revoked), ctx.Err()
+}
+
+// PutRevocations implements store.Store.
+func (s *Store) PutRevocations(ctx context.Context, f store.Fence, list []byte, check func([]byte) error) error {
+	return s.write(ctx, f, func() error {
+		err := check(s.revoked)
+		if err == nil {
+			s.revoked = slices.Clone(list)
+		}
+		return err
+	})
 }
 
 // Maintain implements store.Store.

@@ -38,6 +38,7 @@ func Run(t *testing.T, open func(t *testing.T) Environment) {
 		{"Nodes", nodes},
 		{"Heartbeats", heartbeats},
 		{"Cordons", cordons},
+		{"Revocations", revocations},
 		{"History", history},
 		{"HistoryIsBounded", historyIsBounded},
 		{"Fencing", fencing},
