@@ -34,6 +34,10 @@ var tables = map[string]table{
 		{"floor, ms", spread("floor_ms")},
 		{"ratio", median("ratio")},
 	}},
+	"metrics": {result: "metrics", command: "metrics", by: []string{"metrics"}, columns: []column{
+		{"metrics", label("metrics")},
+		{"pause, ms", spread("pause_ms")},
+	}},
 	"cut": {result: "cut", command: "cut", where: "nodes=2;guests=2|4|8", by: []string{"guests"}, columns: []column{
 		{"guests", label("guests")},
 		{"coloured", only("cut=coloured;slow_node=false", spread("pause_ms"))},

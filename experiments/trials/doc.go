@@ -24,6 +24,8 @@
 //     wrong byte, or leave anything behind?
 //   - Fence_ -partitions 20: Can an old guest's frame or write follow one of its successor?
 //   - Recovery_: Does a cluster come back when a guest is killed, panics or hangs, and does a crash loop end?
+//   - Monitoring: Does each alert fire in a real Prometheus, and has each panel data? Is a checkpoint one trace?
+//   - Certificates: Can a viewer only read? Does a revocation reach every daemon, and outlast etcd?
 //   - Hooks_: Can hooks leave a guest frozen?
 //   - Tier_ -tier-steps . -tier-hang 60s: Does the newest transient checkpoint run if a node dies at any step?
 //     Do rounds go on with a full tier or a hanging repository, and does the outside see nothing undone?

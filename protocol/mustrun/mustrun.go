@@ -44,6 +44,7 @@ const (
 	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
 	Site       Tier = "site"        // mmdebstrap, sfdisk, mformat, rpm, make and cc in PATH, to build machines and packages
 	SSH        Tier = "ssh"         // ssh, scp, sshd and rsync in PATH
+	Prometheus Tier = "prometheus"  // prometheus, promtool and curl in PATH
 	Browser    Tier = "browser"     // chromium and chromedriver in PATH
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
@@ -51,7 +52,7 @@ const (
 
 // Tiers lists every tier.
 func Tiers() []Tier {
-	return []Tier{Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, Site, SSH, Browser, OVMF, GuestImage}
+	return []Tier{Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt, Cgroup, Tools, Site, SSH, Prometheus, Browser, OVMF, GuestImage}
 }
 
 // Need returns if the machine has every tier. Otherwise it skips the test, or

@@ -45,6 +45,8 @@ func probe(tier Tier) error {
 		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
 	case SSH:
 		return inPath("ssh", "scp", "sshd", "rsync")
+	case Prometheus:
+		return inPath("prometheus", "promtool", "curl")
 	case Browser:
 		return inPath("chromium", "chromedriver")
 	case Site:
