@@ -39,7 +39,7 @@ func writtenTimes(ctx context.Context, r *repository.Repository) ([]time.Time, e
 		return nil, err
 	}
 	view, err := r.Look(ctx, nil, nil)
-	if err != nil {
+	if err != nil && !errors.Is(err, repository.ErrCorrupt) { // a damaged manifest may need any pack
 		return nil, err
 	}
 	files, err := r.Packs.List(ctx)
@@ -48,7 +48,7 @@ func writtenTimes(ctx context.Context, r *repository.Repository) ([]time.Time, e
 	}
 	times := []time.Time{created}
 	for _, f := range files {
-		if !view.Needs(f.ID) {
+		if view != nil && !view.Needs(f.ID) {
 			continue
 		}
 		if err := ctx.Err(); err != nil {
