@@ -130,7 +130,8 @@ func (t *Tiers) drainNext(
 		if err != nil {
 			return history.Result{}, fmt.Errorf("drain %s: %w", id, err)
 		}
-		return history.Result{Text: "drained " + id, Checkpoint: id}, nil
+		report := &api.Event{Result: &api.Event_Checkpoint{Checkpoint: done}}
+		return history.Result{Text: "drained " + id, Checkpoint: id, Report: report}, nil
 	})
 	return done, err
 }
