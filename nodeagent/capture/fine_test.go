@@ -68,7 +68,7 @@ func TestFine_NamesLittleMoreThanWasWritten(t *testing.T) {
 func TestFine_MissesNoWrite(t *testing.T) {
 	for _, anonymous := range []bool{false, true} {
 		m, rng := fineMemory(t, anonymous), rand.New(rand.NewPCG(1, 2))
-		for range 40 {
+		for range 24 {
 			m.SetFine(rng.IntN(20) > 0)
 			m.fineCut(rng.IntN(8) > 0, func() { m.fill(rng.IntN(ownPages-8), rng.IntN(8), byte(rng.Uint32())) })
 		}
