@@ -3,6 +3,7 @@
 //
 //	guests      guests that check themselves, and their build
 //	labrun      runs a lab as an operator would
+//	browser     drives a headless Chromium
 //	printed     the JSON documents of commands, for experiments that must run them
 //	slurmsite   runs a real Slurm beside a lab
 //	peer        takes checkpoints with QEMU's own means, for comparison
