@@ -4,6 +4,9 @@
 //
 // Every call ends soon after its context, whatever the file system of the repository does.
 // Otherwise a hanging file system could block a term, a cluster or the shutdown forever.
+//
+// Operations on a hanging file system are abandoned, not awaited. The system call cannot be cancelled, so it
+// continues in the background while leadership, other operations and exits go on.
 package archive
 
 import (

@@ -3,6 +3,10 @@
 // An operation first makes a plan, which changes nothing. It then stores what it is about
 // to do, and only after that does it call the nodes. When a leader is lost, its successor
 // therefore finds every unfinished operation in the store and completes it.
+//
+// A request's ID is stored with its effect: in the manifest, or in the transaction that ends the operation.
+// So a repeated rollback never loses work twice. The history would not do, because a dying leader may lose
+// its last entries.
 package operation
 
 import (
