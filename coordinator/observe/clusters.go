@@ -59,14 +59,7 @@ type exposure struct {
 
 // exposureOf returns the exposure of a cluster whose newest checkpoint was begun at last.
 func exposureOf(c store.Cluster, last time.Time, every time.Duration, now time.Time) *exposure {
-	since := last
-	if c.Lineage.Begun.After(since) {
-		since = c.Lineage.Begun
-	}
-	if since.IsZero() { // an earlier version has started it
-		since = c.Created
-	}
-	return &exposure{last: last, atRisk: max(now.Sub(since), 0), interval: every}
+	return &exposure{last: last, atRisk: c.AtRisk(last, now), interval: every}
 }
 
 // worse returns the exposure that stands for a group: the one that is further behind its schedule. Either may be nil.

@@ -81,3 +81,15 @@ func (e Estimate) With(d time.Duration) Estimate {
 
 // Bound returns a duration that is rarely exceeded.
 func (e Estimate) Bound() time.Duration { return e.Mean + 2*e.Deviation }
+
+// AtRisk returns how much work a running cluster has done since its newest checkpoint, which was begun at last.
+func (c Cluster) AtRisk(last, now time.Time) time.Duration {
+	since := last
+	if c.Lineage.Begun.After(since) {
+		since = c.Lineage.Begun
+	}
+	if since.IsZero() { // an earlier version has started it
+		since = c.Created
+	}
+	return max(now.Sub(since), 0)
+}

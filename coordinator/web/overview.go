@@ -34,7 +34,7 @@ func (s Site) clusterRow(c store.Cluster, heard status.Heard) clusterRow {
 	var warning string
 	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
 		row.Guests, warning = len(c.Assignments), note(c.Checkpoints.Reason, c.Tier.Unprotected, c.Tier.DrainProblem)
-		row.atRisk = min(s.Now.Sub(c.Checkpoints.Last), s.Now.Sub(cmp.Or(c.Lineage.Begun, c.Created)))
+		row.atRisk = c.AtRisk(c.Checkpoints.Last, s.Now)
 		row.AtRisk = roughly(row.atRisk)
 	}
 	row.Note = note(cmp.Or(reason, c.Recovery.Failure), c.Recovery.Reason, warning)
