@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 	"fermata/protocol/api"
@@ -23,7 +21,8 @@ import (
 
 const (
 	glanceName  = "glance"
-	smallGuests = 3 // of each cluster but the large one
+	smallGuests = 3  // of each cluster but the large one
+	smallOnNode = 14 // such guests, which leaves room for one of the large cluster
 )
 
 // glanceRow has the times of looking at a site. Each request includes a TLS handshake.
@@ -57,6 +56,8 @@ func runGlance(ctx context.Context, o options, s *site, stdout io.Writer) error 
 	}
 	s.settings = "metrics: {listen: '127.0.0.1:0'}\nweb: {listen: '127.0.0.1:0'}\n"
 	r := glanceRow{Nodes: s.nodes, Clusters: o.clusters}
+	// Each start calls every node, so the small clusters start while the site has only the nodes that they need.
+	s.nodes = min(s.nodes, o.clusters*smallGuests/smallOnNode+smallGuests)
 	if err := s.with(ctx, func() error { return s.glance(ctx, o, &r) }); err != nil {
 		return err
 	}
@@ -70,9 +71,9 @@ func runGlance(ctx context.Context, o options, s *site, stdout io.Writer) error 
 
 func smallName(i int) string { return fmt.Sprint("small-", i) }
 
-// populate starts the large cluster and the small ones, and takes a checkpoint of each.
-func (s *site) populate(ctx context.Context, clusters int) error {
-	bring := func(ctx context.Context, cluster string, guests int) error {
+// populate starts the small clusters, the other nodes and the large cluster, and takes a checkpoint of each cluster.
+func (s *site) populate(ctx context.Context, clusters, nodes int) error {
+	bring := func(cluster string, guests int) error {
 		if _, err := s.operator.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: spread(cluster, guests)}); err != nil {
 			return err
 		}
@@ -81,15 +82,15 @@ func (s *site) populate(ctx context.Context, clusters int) error {
 		}
 		return s.commit(ctx, cluster)
 	}
-	if err := bring(ctx, name, s.nodes); err != nil {
+	for i := 1; i < clusters; i++ {
+		if err := bring(smallName(i), min(smallGuests, s.nodes)); err != nil {
+			return err
+		}
+	}
+	if err := s.grow(ctx, nodes); err != nil {
 		return err
 	}
-	starts, ctx := errgroup.WithContext(ctx)
-	starts.SetLimit(2)
-	for i := 1; i < clusters; i++ {
-		starts.Go(func() error { return bring(ctx, smallName(i), min(smallGuests, s.nodes)) })
-	}
-	return starts.Wait()
+	return bring(name, nodes)
 }
 
 func (s *site) commit(ctx context.Context, cluster string) error {
@@ -106,7 +107,7 @@ func (s *site) glance(ctx context.Context, o options, r *glanceRow) error {
 	scrape, scrapeErr := s.fetcher(ctx, viewer, "serving metrics", "/metrics",
 		fmt.Sprintf("fermata_clusters{state=\"running\"} %d\n", o.clusters))
 	overview, pageErr := s.fetcher(ctx, viewer, "serving the web page", "/", fmt.Sprintf("Clusters<dd>%d\n", o.clusters))
-	if err := errors.Join(scrapeErr, pageErr, s.populate(ctx, o.clusters)); err != nil {
+	if err := errors.Join(scrapeErr, pageErr, s.populate(ctx, o.clusters, r.Nodes)); err != nil {
 		return err
 	}
 	s.note("%d clusters run on %d nodes", o.clusters, s.nodes)

@@ -39,6 +39,7 @@ type site struct {
 	operator    api.OperatorClient
 	repository  *repository.Repository
 	agents      []agent
+	run         func(agent) // until the site ends
 }
 
 // agent is a fake agent with its certificate.
@@ -77,19 +78,26 @@ func (s *site) with(ctx context.Context, measure func() error) (err error) {
 			s.note("%s", log[max(len(log)-4096, 0):])
 		}
 	}()
-	for i := range s.nodes {
-		a, err := s.agent(ctx, fmt.Sprintf("n%04d", i+1), repo)
+	s.repository = repo
+	s.run = func(a agent) { agents.Go(func() error { return a.Run(running) }) }
+	if err := s.grow(ctx, s.nodes); err != nil {
+		return err
+	}
+	return measure()
+}
+
+// grow starts agents until the site has so many nodes, and waits until all have registered.
+func (s *site) grow(ctx context.Context, nodes int) error {
+	for s.nodes = nodes; len(s.agents) < nodes; {
+		a, err := s.agent(ctx, fmt.Sprintf("n%04d", len(s.agents)+1), s.repository)
 		if err != nil {
 			return err
 		}
 		s.agents = append(s.agents, a)
-		agents.Go(func() error { return a.Run(running) })
+		s.run(a)
 	}
-	s.repository = repo
-	if _, err := s.awaitNodes(ctx, time.Time{}); err != nil {
-		return err
-	}
-	return measure()
+	_, err := s.awaitNodes(ctx, time.Time{})
+	return err
 }
 
 func (s *site) issue(role identity.Role, name string) (identity.Files, error) {
