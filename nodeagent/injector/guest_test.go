@@ -183,7 +183,14 @@ func testFlip(r *rig, start *api.NodeImage) {
 		r.restore(flipped, way)
 		flip()
 		is("flipped back in "+way+" memory", 0)
-		r.restore(r.checkpoint(), api.WayInPlace)
+		unflipped := r.checkpoint()
+		r.await("all memory", func() bool { // until then, a rollback to another checkpoint needs a new QEMU
+			info, err := r.node.Describe(r.t.Context(), &api.DescribeRequest{})
+			r.must(err)
+			arriving := func(g *api.GuestStatus) bool { return g.GetMemory().GetMissingBytes() > 0 }
+			return !slices.ContainsFunc(info.GetGuests(), arriving)
+		})
+		r.restore(unflipped, api.WayInPlace)
 		is("in a checkpoint of "+way+" memory", 0)
 		r.restore(flipped, api.WayInPlace)
 		is("after a rollback of "+way+" memory", named)
