@@ -405,7 +405,8 @@ func (x *Index) Remove(ids []pack.ID) {
 		}
 		if used < s.used {
 			s.used = used
-			s.resize(segments, max(minSlots, used*fullDen/fullNum+1)) // also closes the gaps
+			// This also closes the gaps. It leaves room, because a tier's index gets as much as it loses in each round.
+			s.resize(segments, min(len(s.tags), max(minSlots, (used*fullDen/fullNum+1)*growNum/growDen)))
 		}
 		s.mu.Unlock()
 	}
