@@ -10,8 +10,8 @@ import (
 
 const (
 	// autoLooks is how often nodes look for quiet memory between two checkpoints. What was written since the last
-	// look but one is left to the checkpoint: about a sixth, if guests write evenly.
-	autoLooks = 10
+	// look but one is left to the checkpoint: about a tenth, if guests write evenly.
+	autoLooks = 20
 
 	// unscheduledLook is the time between two looks if only commands take checkpoints.
 	unscheduledLook = time.Minute

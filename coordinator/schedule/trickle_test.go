@@ -17,8 +17,8 @@ func TestTrickleLooks(t *testing.T) {
 		after, every time.Duration
 		left         uint32
 	}{
-		{spec.Schedule{Every: hourly, Trickle: spec.Auto}, 30 * time.Minute, 6 * time.Minute, 5},
-		{spec.Schedule{Every: hourly, Trickle: spec.Auto}, 2 * time.Hour, 6 * time.Minute, 0},
+		{spec.Schedule{Every: hourly, Trickle: spec.Auto}, 30 * time.Minute, 3 * time.Minute, 10},
+		{spec.Schedule{Every: hourly, Trickle: spec.Auto}, 2 * time.Hour, 3 * time.Minute, 0},
 		{spec.Schedule{Every: hourly, Trickle: hourly / 60}, -time.Hour, time.Minute, 60}, // the clock was set back
 		{spec.Schedule{Trickle: spec.Auto}, 0, time.Minute, 0},
 	} {

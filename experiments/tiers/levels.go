@@ -27,7 +27,7 @@ func (b *bench) levels(ctx context.Context) error {
 	if err := b.start(ctx, guests.RunDirty, b.evenLoad()); err != nil {
 		return err
 	}
-	look := max(time.Duration(b.loadMiB)*time.Second/writeRate/10, interval) // as with auto
+	look := max(time.Duration(b.loadMiB)*time.Second/writeRate/20, interval) // as with auto
 	var direct, transient, trickled method
 	var drainedMiB result.Sample
 	turn := []func() error{

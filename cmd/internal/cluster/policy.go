@@ -133,7 +133,7 @@ running. Settings that you leave out do not change.
 
 --trickle is how often nodes look for memory that has stopped changing. They
 store it while the repository is idle, so the next checkpoint is durable sooner.
-auto looks ten times between two checkpoints, or each minute with --every never.
+auto looks 20 times between two checkpoints, or each minute with --every never.
 
 After each automatic checkpoint, the coordinator deletes the checkpoints that no
 --keep rule keeps, also those that you have taken yourself. Without any rule, it
