@@ -263,6 +263,7 @@ func (s *Server) etcdConfig(bridge *zapBridge, streams *gate) (*embed.Config, er
 	cfg.TickMs, cfg.ElectionMs = tickMs, electionMs
 	cfg.AutoCompactionMode = embed.CompactorModePeriodic
 	cfg.AutoCompactionRetention = retention
+	cfg.SnapshotCatchUpEntries = 1 // by default, 5,000 writes stay in memory for followers, of which there are none
 	cfg.UnsafeNoFsync = s.cfg.UnsafeNoFsync
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainStreamInterceptor(streams.intercept)}
 	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(bridge))
