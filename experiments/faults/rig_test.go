@@ -68,6 +68,13 @@ func newRig(t *testing.T) *rig {
 	must(t, r.lab.Command(ctx, t.Output(), nil, "cluster", "create", "-f", spec))
 	_, err = r.Start(ctx, cluster)
 	must(t, err)
+	// Once all serve, each learns the address of its peer, while a lost message still does no harm.
+	for _, s := range []session{r.connect(t, "g1"), r.connect(t, "g2"), r.connect(t, "g3")} {
+		waittest.Until(t, patience, "a read succeeds", func() bool {
+			_, err := s.ask("read")
+			return err == nil
+		})
+	}
 	// Members that never give up always ask the same peer, however slow this machine is.
 	r.repaired = r.checkpointAfter(t, "patience 1h")
 	r.planted = r.checkpointAfter(t, "plant ignore-error")
