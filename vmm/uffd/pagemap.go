@@ -30,6 +30,9 @@ func openPagemap(pid int) (int, error) {
 // (zap_pte_range in mm/memory.c). Many versions also do when KSM merges them (replace_page in mm/ksm.c),
 // and when they split a huge page that contains zeros. Only Protect brings it back. So a page that is
 // protected now has been protected ever since the last Protect.
+//
+// PAGEMAP_SCAN cannot replace the reading. Kernels differ in whether it reports empty entries, and pages of a mapping
+// that is no longer registered, as written (pagemap_page_category in fs/proc/task_mmu.c).
 func (u *FD) Exposed(r Range, found func(addr uint64)) error {
 	return u.exposed(r, descriptor.PageEntry.Protected, found)
 }
