@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	interval = 100 * time.Millisecond // between two transient checkpoints
+	interval   = 100 * time.Millisecond // between two transient checkpoints
 	drainEvery = time.Minute
 
 	// busyMiB is the memory that a busy guest rewrites as fast as it can.
