@@ -8,7 +8,7 @@ import (
 )
 
 func TestWhileIdle_GivesWayToADrain(t *testing.T) {
-	d := &Driver{cfg: Config{KeepAlive: time.Hour}, turns: make(chan struct{}, 1)}
+	d := &Driver{cfg: Config{KeepAlive: time.Hour}, idle: &idleness{}, turns: make(chan struct{}, 1)}
 	begun, ended := make(chan struct{}), make(chan error)
 	go func() {
 		ended <- d.WhileIdle(t.Context(), func(ctx context.Context) error {

@@ -105,7 +105,7 @@ type Driver struct {
 	// turns holds one value per node that is writing. Nil: no limit. It is not a semaphore, because
 	// takeTurn also waits for a ticker.
 	turns chan struct{}
-	idle  idleness
+	idle  *idleness
 
 	// decisions counts the calls to the repository. They may outlive their round.
 	decisions sync.WaitGroup
@@ -119,7 +119,7 @@ func New(cfg Config) (*Driver, error) {
 	if cfg.Nodes == nil || cfg.Logger == nil || min(cfg.Prepare, cfg.Cut, cfg.Persist, cfg.Finish) <= 0 || cfg.Writers < 0 {
 		return nil, errors.New("rounds: a required field of the configuration is missing or negative")
 	}
-	d := &Driver{cfg: cfg}
+	d := &Driver{cfg: cfg, idle: &idleness{}}
 	if cfg.Writers > 0 {
 		d.turns = make(chan struct{}, cfg.Writers)
 	}
