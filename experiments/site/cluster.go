@@ -205,6 +205,11 @@ func (s *site) cutPower(ctx context.Context) error {
 	if err := s.boot(ctx); err != nil {
 		return err
 	}
+	// systemd tries the mount only once, and the NFS server has lost its power, too. The daemons must then start.
+	const remount = "systemctl start shared.mount || { journalctl -b -n 30 -u shared.mount -u nfs-server >&2; exit 1; }"
+	if err := await(ctx, func() error { return s.everywhere(ctx, remount) }); err != nil {
+		return err
+	}
 	if err := s.awaitNodes(ctx); err != nil {
 		return err
 	}

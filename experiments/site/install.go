@@ -46,7 +46,7 @@ func (s *site) prepare(ctx context.Context) error {
 	if err := s.head.do(ctx, exportScript); err != nil {
 		return err
 	}
-	return s.everywhere(ctx, "mount /shared")
+	return s.everywhere(ctx, "mount /shared; sync") // the machines' own settings must survive the power cut
 }
 
 // installScript returns the commands that put Fermata on a machine. The head gets the package, and has no
