@@ -24,7 +24,7 @@ func (b *bench) bugs(ctx context.Context) error {
 			continue
 		}
 		var s printed.Shrunk
-		err = b.lab.Command(ctx, b.progress, &s, "campaign", "shrink", b.out(bug), "-o", "json")
+		err = b.lab.Command(ctx, b.progress, &s, "campaign", "shrink", b.out(bug), "--tries", "6", "-o", "json")
 		if err != nil {
 			return fmt.Errorf("%s: %w", bug, err)
 		}
