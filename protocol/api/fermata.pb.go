@@ -897,6 +897,7 @@ func (x *EndAttemptRequest) GetFinished() bool {
 
 type EndAttemptReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Warning       string                 `protobuf:"bytes,1,opt,name=warning,proto3" json:"warning,omitempty"` // says that the newest work of the job is not in the repository
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -929,6 +930,13 @@ func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
 func (*EndAttemptReply) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EndAttemptReply) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type EndJobRequest struct {
@@ -1553,6 +1561,7 @@ func (x *StopClusterRequest) GetRequestId() string {
 type DeleteClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // give up transient checkpoints that cannot be drained
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1594,8 +1603,16 @@ func (x *DeleteClusterRequest) GetName() string {
 	return ""
 }
 
+func (x *DeleteClusterRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type DeleteClusterReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dropped       []string               `protobuf:"bytes,1,rep,name=dropped,proto3" json:"dropped,omitempty"` // IDs of the transient checkpoints that were given up
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1628,6 +1645,13 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *DeleteClusterReply) GetDropped() []string {
+	if x != nil {
+		return x.Dropped
+	}
+	return nil
 }
 
 type SetScheduleRequest struct {
@@ -7037,6 +7061,7 @@ type NodeInfo struct {
 	NumaNodes      uint32            `protobuf:"varint,25,opt,name=numa_nodes,json=numaNodes,proto3" json:"numa_nodes,omitempty"`                                                                                            // NUMA nodes with processors and memory; 0: the agent is too old to report it
 	HugePageBytes  uint64            `protobuf:"varint,26,opt,name=huge_page_bytes,json=hugePageBytes,proto3" json:"huge_page_bytes,omitempty"`                                                                              // size of the huge pages that guests can have; 0: there are none
 	Tier           *NodeTier         `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`                                                                                                                        // absent if the node has no tier, and holds nothing of other tiers
+	NewestRound    uint64            `protobuf:"varint,40,opt,name=newest_round,json=newestRound,proto3" json:"newest_round,omitempty"`                                                                                      // epoch of the newest round that the node has seen of DescribeRequest.round_of
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7258,6 +7283,13 @@ func (x *NodeInfo) GetTier() *NodeTier {
 		return x.Tier
 	}
 	return nil
+}
+
+func (x *NodeInfo) GetNewestRound() uint64 {
+	if x != nil {
+		return x.NewestRound
+	}
+	return 0
 }
 
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
@@ -8113,6 +8145,7 @@ func (x *Fence) GetStore() uint64 {
 
 type DescribeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	RoundOf       string                 `protobuf:"bytes,1,opt,name=round_of,json=roundOf,proto3" json:"round_of,omitempty"` // a cluster; asks for NodeInfo.newest_round
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8145,6 +8178,13 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *DescribeRequest) GetRoundOf() string {
+	if x != nil {
+		return x.RoundOf
+	}
+	return ""
 }
 
 type BeginFaultRequest struct {
@@ -12386,8 +12426,9 @@ const file_fermata_proto_rawDesc = "" +
 	"fresh_once\x18\x06 \x01(\bR\tfreshOnce\x12\x16\n" +
 	"\x06origin\x18\a \x01(\tR\x06origin\"/\n" +
 	"\x11EndAttemptRequest\x12\x1a\n" +
-	"\bfinished\x18\x01 \x01(\bR\bfinished\"\x11\n" +
-	"\x0fEndAttemptReply\"c\n" +
+	"\bfinished\x18\x01 \x01(\bR\bfinished\"+\n" +
+	"\x0fEndAttemptReply\x12\x18\n" +
+	"\awarning\x18\x01 \x01(\tR\awarning\"c\n" +
 	"\rEndJobRequest\x12!\n" +
 	"\x03job\x18\x01 \x01(\v2\x0f.fermata.v1.JobR\x03job\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x16\n" +
@@ -12430,10 +12471,12 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12StopClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\tR\trequestId\"*\n" +
+	"request_id\x18\x02 \x01(\tR\trequestId\"@\n" +
 	"\x14DeleteClusterRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12DeleteClusterReply\"j\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\".\n" +
+	"\x12DeleteClusterReply\x12\x18\n" +
+	"\adropped\x18\x01 \x03(\tR\adropped\"j\n" +
 	"\x12SetScheduleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12:\n" +
 	"\bschedule\x18\x02 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\"\xa1\x01\n" +
@@ -12939,7 +12982,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xb5\b\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xd8\b\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -12969,7 +13012,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"numa_nodes\x18\x19 \x01(\rR\tnumaNodes\x12&\n" +
 	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x12(\n" +
-	"\x04tier\x18\x1b \x01(\v2\x14.fermata.v1.NodeTierR\x04tier\x1aA\n" +
+	"\x04tier\x18\x1b \x01(\v2\x14.fermata.v1.NodeTierR\x04tier\x12!\n" +
+	"\fnewest_round\x18( \x01(\x04R\vnewestRound\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa5\x01\n" +
@@ -13042,8 +13086,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\fbefore_epoch\x18\x03 \x01(\x04R\vbeforeEpoch\"3\n" +
 	"\x05Fence\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
-	"\x05store\x18\x02 \x01(\x04R\x05store\"\x11\n" +
-	"\x0fDescribeRequest\"\xc6\x02\n" +
+	"\x05store\x18\x02 \x01(\x04R\x05store\",\n" +
+	"\x0fDescribeRequest\x12\x19\n" +
+	"\bround_of\x18\x01 \x01(\tR\aroundOf\"\xc6\x02\n" +
 	"\x11BeginFaultRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
