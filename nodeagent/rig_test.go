@@ -144,6 +144,8 @@ func (m *fakeMachine) FlushDisks(ctx context.Context) error {
 
 func (m *fakeMachine) CanReloadDevices(context.Context, []byte) error { return vmm.ErrUnsupported }
 
+func (m *fakeMachine) Abandon(context.Context) error { return vmm.ErrUnsupported }
+
 func (m *fakeMachine) ReloadDevices(context.Context, []byte) error { return vmm.ErrUnsupported }
 
 func (m *fakeMachine) EndFlushes(context.Context) error { return nil }

@@ -44,8 +44,9 @@ type Machine interface {
 	ForgetPause()
 	// CaptureDevices is SaveDevices, but leaves to its result what can be done after the pause.
 	CaptureDevices(ctx context.Context) (devstate.Captured, error)
-	// CanReloadDevices and ReloadDevices load a device state into a machine that has run.
+	// CanReloadDevices, Abandon and ReloadDevices load a device state into a machine that has run.
 	CanReloadDevices(ctx context.Context, state []byte) error
+	Abandon(ctx context.Context) error
 	ReloadDevices(ctx context.Context, state []byte) error
 	// DiskSizes returns the size of each disk in bytes, by its name.
 	DiskSizes(ctx context.Context) (map[string]int64, error)

@@ -32,17 +32,22 @@ var enableSVM = []byte{
 	0x0f, 0x30, // wrmsr
 }
 
+// sectorConfig returns a guest whose boot sector has this code.
+func sectorConfig(t *testing.T, code []byte) qemu.Config {
+	c := smallConfig(t, "sector")
+	c.Kernel, c.VCPUs, c.Disks = "", 2, []qemu.Disk{overlayDisk(t, 0)}
+	image := make([]byte, 8<<20)
+	copy(image, code)
+	image[510], image[511] = 0x55, 0xaa
+	must(t, os.WriteFile(c.Disks[0].Backing.Path, image, 0o600))
+	return c
+}
+
 // launchCounter returns a machine that boots some code and then showCounter. runPast lets it run until it shows a
 // new value that is at least least, and returns the value at which it has stopped.
 func launchCounter(t *testing.T, first []byte) (m *qemu.Machine, runPast func(least uint64) uint64) {
-	c := smallConfig(t, "counter")
-	c.Kernel, c.VCPUs, c.Disks = "", 2, []qemu.Disk{overlayDisk(t, 0)}
-	image := make([]byte, 8<<20)
 	const cli = 0xfa // without interrupts, the guest needs no stack, so its memory need not be put back
-	copy(image, slices.Concat([]byte{cli}, first, showCounter))
-	image[510], image[511] = 0x55, 0xaa
-	must(t, os.WriteFile(c.Disks[0].Backing.Path, image, 0o600))
-	m = launch(t, c)
+	m = launch(t, sectorConfig(t, slices.Concat([]byte{cli}, first, showCounter)))
 	ram := m.Memory()[0]
 	file, err := os.Open(ram.Path)
 	must(t, err)
@@ -74,6 +79,7 @@ func TestReloadDevices_PutsTheCounterBack(t *testing.T) {
 		waittest.Until(t, budget, "the counter to go back", func() bool {
 			way *= 2
 			left := runPast(saved + way)
+			must(t, m.Abandon(t.Context()))
 			must(t, m.ReloadDevices(t.Context(), state))
 			now := runPast(0)
 			if now < saved {
@@ -91,6 +97,7 @@ func TestReloadDevices_LeavesNoDescriptor(t *testing.T) {
 	must(t, err)
 	var open []int
 	for range 5 {
+		must(t, m.Abandon(t.Context()))
 		must(t, m.ReloadDevices(t.Context(), state))
 		runPast(0)
 		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", m.PID()))

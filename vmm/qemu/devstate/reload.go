@@ -31,6 +31,9 @@ func CanReload(ctx context.Context, m Machine, saver Saver, record []byte) error
 		if _, err := findCounters(state.stream, m.EmulatedCPUs); err != nil {
 			return err
 		}
+		if err := m.canCountTranslations(ctx); err != nil {
+			return err
+		}
 	}
 	// Reload resets the machine, and a reset copies these files into guest memory again (rom_reset in hw/core/loader.c).
 	roms, err := m.Monitor.Human(ctx, "info roms")
@@ -40,8 +43,8 @@ func CanReload(ctx context.Context, m Machine, saver Saver, record []byte) error
 	return err
 }
 
-// Reload is Load for a machine that has run, and is paused. It uses snapshot-load, because the commands that load a
-// stream directly abort on such a machine.
+// Reload is Load for a machine that has run, and follows Abandon. It uses snapshot-load, because the commands that load
+// a stream directly abort on such a machine.
 //
 // On error: the machine may have been reset, and must not run.
 func Reload(ctx context.Context, m Machine, saver Saver, record []byte) (err error) {
@@ -68,21 +71,34 @@ func Reload(ctx context.Context, m Machine, saver Saver, record []byte) (err err
 	if err := errors.Join(m.ignoreShared(ctx, false), m.keepQuiet(ctx), m.addState(ctx, stream)); err != nil {
 		return err
 	}
-	err = m.Monitor.Execute(ctx, "snapshot-load", struct {
+	if err := m.Monitor.Batch(ctx, loadCall()); err != nil {
+		return err
+	}
+	if failure, err := m.awaitLoadJob(ctx); err != nil {
+		return err
+	} else if failure != "" {
+		return fmt.Errorf("QEMU cannot load the state: %s: %s", failure, m.Monitor.Said())
+	}
+	err = m.Monitor.Batch(ctx, dismissCall(),
+		&qmp.Call{Name: "blockdev-del", Arguments: map[string]string{"node-name": reloadName}})
+	if err == nil && m.EmulatedCPUs > 0 {
+		err = m.awaitNoTranslations(ctx)
+	}
+	return err
+}
+
+// loadCall begins the job that loads the state of addState.
+func loadCall() *qmp.Call {
+	return &qmp.Call{Name: "snapshot-load", Arguments: struct {
 		Job     string   `json:"job-id"`
 		Tag     string   `json:"tag"`
 		State   string   `json:"vmstate"`
 		Devices []string `json:"devices"`
-	}{reloadName, qcow2.StateTag, reloadName, []string{reloadName}}, nil)
-	if err == nil {
-		err = m.awaitReloaded(ctx)
-	}
-	if err != nil {
-		return err
-	}
-	return m.Monitor.Batch(ctx,
-		&qmp.Call{Name: "job-dismiss", Arguments: map[string]string{"id": reloadName}},
-		&qmp.Call{Name: "blockdev-del", Arguments: map[string]string{"node-name": reloadName}})
+	}{reloadName, qcow2.StateTag, reloadName, []string{reloadName}}}
+}
+
+func dismissCall() *qmp.Call {
+	return &qmp.Call{Name: "job-dismiss", Arguments: map[string]string{"id": reloadName}}
 }
 
 // presentStream returns the stream of a paused machine, without the cost of reading its firmware.
@@ -154,20 +170,20 @@ func (m Machine) addState(ctx context.Context, stream []byte) (err error) {
 	return errors.Join(err, m.Monitor.Explain(ctx, client.RemoveFD(ctx, set))) // the node keeps the file open
 }
 
-func (m Machine) awaitReloaded(ctx context.Context) error {
-	return wait.Backoff(ctx, loadPollFirst, loadPollMost, func() (bool, error) {
+// awaitLoadJob waits for the end of the job of loadCall, and returns why it has failed, or "".
+func (m Machine) awaitLoadJob(ctx context.Context) (failure string, err error) {
+	err = wait.Backoff(ctx, loadPollFirst, loadPollMost, func() (bool, error) {
 		var jobs []struct{ ID, Status, Error string }
 		if err := m.Monitor.Execute(ctx, "query-jobs", nil, &jobs); err != nil {
 			return false, err
 		}
 		for _, job := range jobs {
-			if job.ID == reloadName && job.Error != "" {
-				return false, fmt.Errorf("QEMU cannot load the state: %s: %s", job.Error, m.Monitor.Said())
-			}
 			if job.ID == reloadName {
+				failure = job.Error
 				return job.Status == "concluded", nil
 			}
 		}
 		return false, errors.New("QEMU has lost the job that loads the state")
 	})
+	return failure, err
 }
