@@ -107,6 +107,16 @@ test: setup build ## set up the machine, then run every test; none may be skippe
 compat: setup ## check interfaces, stored data and a rolling upgrade against the last release
 	$(TEST) ./experiments/compat
 
+# The Debian release whose QEMU "make test-qemu" uses.
+QEMU_RELEASE ?= forky
+WITH_QEMU = experiments/qemunewer/with-newer-qemu $(QEMU_RELEASE)
+
+.PHONY: test-qemu
+test-qemu: export CGO_ENABLED := 0
+test-qemu: setup build ## run the driver's tests and the random walk with a current QEMU
+	$(WITH_QEMU) env $(TEST) -tags failpoints ./vmm/...
+	$(WITH_QEMU) $(GO) run ./experiments/walk -steps 100 -seeds 3
+
 .PHONY: race
 race: ## run the quick tests under the race detector
 	$(GO) test -race -short ./...
