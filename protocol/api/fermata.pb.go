@@ -5567,6 +5567,7 @@ type GuestStatus struct {
 	PinnedCpus       []uint32               `protobuf:"varint,15,rep,packed,name=pinned_cpus,json=pinnedCpus,proto3" json:"pinned_cpus,omitempty"` // processor of the node for each vCPU; empty: the guest is not pinned
 	Memory           *MemoryArrival         `protobuf:"bytes,30,opt,name=memory,proto3" json:"memory,omitempty"`                                   // set if its memory was restored lazily
 	Held             bool                   `protobuf:"varint,31,opt,name=held,proto3" json:"held,omitempty"`                                      // an injected fault keeps it stopped
+	Resets           *GuestResets           `protobuf:"bytes,32,opt,name=resets,proto3" json:"resets,omitempty"`                                   // absent if it has not reset in this incarnation, or if its agent is too old to report it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -5720,6 +5721,74 @@ func (x *GuestStatus) GetHeld() bool {
 	return false
 }
 
+func (x *GuestStatus) GetResets() *GuestResets {
+	if x != nil {
+		return x.Resets
+	}
+	return nil
+}
+
+// GuestResets says how often a guest has booted again in its present incarnation.
+type GuestResets struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	LastUnixNs    int64                  `protobuf:"varint,2,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"` // by the clock of its node
+	LastCause     string                 `protobuf:"bytes,3,opt,name=last_cause,json=lastCause,proto3" json:"last_cause,omitempty"`       // "guest", "host" (through its monitor, as by an injected fault) or "unknown"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GuestResets) Reset() {
+	*x = GuestResets{}
+	mi := &file_fermata_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GuestResets) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GuestResets) ProtoMessage() {}
+
+func (x *GuestResets) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GuestResets.ProtoReflect.Descriptor instead.
+func (*GuestResets) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *GuestResets) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *GuestResets) GetLastUnixNs() int64 {
+	if x != nil {
+		return x.LastUnixNs
+	}
+	return 0
+}
+
+func (x *GuestResets) GetLastCause() string {
+	if x != nil {
+		return x.LastCause
+	}
+	return ""
+}
+
 type NICStatus struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5741,7 +5810,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5753,7 +5822,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5766,7 +5835,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *NICStatus) GetName() string {
@@ -5908,7 +5977,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5920,7 +5989,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5933,7 +6002,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -6211,7 +6280,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6223,7 +6292,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6236,7 +6305,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GuestReport) GetName() string {
@@ -6562,7 +6631,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +6643,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6587,7 +6656,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DiskReport) GetName() string {
@@ -6661,7 +6730,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6673,7 +6742,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6686,7 +6755,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -6821,7 +6890,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6833,7 +6902,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6846,7 +6915,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -6900,7 +6969,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6912,7 +6981,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6925,7 +6994,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -6981,7 +7050,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7062,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7075,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Damage) GetObject() string {
@@ -7068,7 +7137,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7080,7 +7149,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7093,7 +7162,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -7305,7 +7374,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7317,7 +7386,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7330,7 +7399,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -7375,7 +7444,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7387,7 +7456,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7400,7 +7469,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Processor) GetAccel() string {
@@ -7450,7 +7519,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7462,7 +7531,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7544,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -7512,7 +7581,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7524,7 +7593,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7537,7 +7606,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -7584,7 +7653,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7596,7 +7665,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7609,7 +7678,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -7673,7 +7742,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +7754,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7767,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -7734,7 +7803,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7746,7 +7815,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7759,7 +7828,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -7799,7 +7868,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7811,7 +7880,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7824,7 +7893,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -7896,7 +7965,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7908,7 +7977,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7921,7 +7990,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -7962,7 +8031,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7974,7 +8043,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7987,7 +8056,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -8038,7 +8107,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8050,7 +8119,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8063,7 +8132,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -8101,7 +8170,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8113,7 +8182,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,7 +8195,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -8152,7 +8221,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8164,7 +8233,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8177,7 +8246,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -8206,7 +8275,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8218,7 +8287,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8231,7 +8300,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -8309,7 +8378,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8321,7 +8390,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8334,7 +8403,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -8372,7 +8441,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8453,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8466,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *FaultState) GetId() string {
@@ -8446,7 +8515,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8458,7 +8527,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8471,7 +8540,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8504,7 +8573,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8516,7 +8585,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8529,7 +8598,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8579,7 +8648,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8591,7 +8660,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8604,7 +8673,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -8809,7 +8878,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8821,7 +8890,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8834,7 +8903,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -8878,7 +8947,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8890,7 +8959,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8903,7 +8972,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -8946,7 +9015,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8958,7 +9027,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9040,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *User) GetUid() uint32 {
@@ -9009,7 +9078,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9021,7 +9090,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9034,7 +9103,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -9083,7 +9152,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9095,7 +9164,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9108,7 +9177,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -9160,7 +9229,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9241,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9185,7 +9254,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -9294,7 +9363,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9306,7 +9375,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9319,7 +9388,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *NICSpec) GetName() string {
@@ -9371,7 +9440,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9383,7 +9452,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9396,7 +9465,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Peer) GetNode() string {
@@ -9431,7 +9500,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9443,7 +9512,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9456,7 +9525,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9503,7 +9572,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9515,7 +9584,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9528,7 +9597,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -9658,7 +9727,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9670,7 +9739,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9683,7 +9752,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -9718,7 +9787,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9730,7 +9799,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9743,7 +9812,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -9787,7 +9856,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9799,7 +9868,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9812,7 +9881,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -9898,7 +9967,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9910,7 +9979,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9923,7 +9992,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -9957,7 +10026,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9969,7 +10038,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9982,7 +10051,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -10008,7 +10077,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10020,7 +10089,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10033,7 +10102,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -10053,7 +10122,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10065,7 +10134,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10078,7 +10147,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -10104,7 +10173,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10116,7 +10185,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10129,7 +10198,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -10149,7 +10218,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10161,7 +10230,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10174,7 +10243,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -10199,7 +10268,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10211,7 +10280,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10224,7 +10293,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -10239,7 +10308,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10251,7 +10320,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10264,7 +10333,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -10315,7 +10384,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10327,7 +10396,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10340,7 +10409,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10452,7 +10521,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10464,7 +10533,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10477,7 +10546,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10514,7 +10583,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10526,7 +10595,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10539,7 +10608,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10571,7 +10640,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10583,7 +10652,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10596,7 +10665,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 type PersistRoundRequest struct {
@@ -10608,7 +10677,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10620,7 +10689,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10633,7 +10702,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -10654,7 +10723,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10666,7 +10735,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10679,7 +10748,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -10721,7 +10790,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10733,7 +10802,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10746,7 +10815,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -10836,7 +10905,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10848,7 +10917,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10861,7 +10930,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -10941,7 +11010,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10953,7 +11022,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10966,7 +11035,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -11019,7 +11088,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11031,7 +11100,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11044,7 +11113,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -11099,7 +11168,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11111,7 +11180,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11124,7 +11193,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -11149,7 +11218,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11161,7 +11230,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11174,7 +11243,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 type DrainCheckpointRequest struct {
@@ -11186,7 +11255,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11198,7 +11267,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11211,7 +11280,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -11239,7 +11308,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11251,7 +11320,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11264,7 +11333,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -11345,7 +11414,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11357,7 +11426,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11370,7 +11439,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -11427,7 +11496,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11439,7 +11508,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11452,7 +11521,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -11490,7 +11559,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11502,7 +11571,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11515,7 +11584,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -11565,7 +11634,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11577,7 +11646,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11590,7 +11659,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -11624,7 +11693,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11636,7 +11705,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11649,7 +11718,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -11679,7 +11748,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11691,7 +11760,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11704,7 +11773,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -11746,7 +11815,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11758,7 +11827,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11771,7 +11840,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -11804,7 +11873,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11816,7 +11885,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11829,7 +11898,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -11849,7 +11918,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11861,7 +11930,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11874,7 +11943,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -11902,7 +11971,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11914,7 +11983,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11927,7 +11996,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -11953,7 +12022,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11965,7 +12034,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11978,7 +12047,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -11998,7 +12067,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12010,7 +12079,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12023,7 +12092,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -12048,7 +12117,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12060,7 +12129,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12073,7 +12142,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 type KeepPartRequest struct {
@@ -12087,7 +12156,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12099,7 +12168,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12112,7 +12181,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -12147,7 +12216,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12159,7 +12228,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12172,7 +12241,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -12199,7 +12268,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12211,7 +12280,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12224,7 +12293,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -12251,7 +12320,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12263,7 +12332,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12276,7 +12345,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -12304,7 +12373,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12316,7 +12385,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12329,7 +12398,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -12362,7 +12431,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12374,7 +12443,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12387,7 +12456,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -12794,7 +12863,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
 	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\x12*\n" +
-	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\"\xa6\x04\n" +
+	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\"\xd7\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -12814,7 +12883,14 @@ const file_fermata_proto_rawDesc = "" +
 	"\vpinned_cpus\x18\x0f \x03(\rR\n" +
 	"pinnedCpus\x121\n" +
 	"\x06memory\x18\x1e \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\x12\x12\n" +
-	"\x04held\x18\x1f \x01(\bR\x04held\"\xfa\x03\n" +
+	"\x04held\x18\x1f \x01(\bR\x04held\x12/\n" +
+	"\x06resets\x18  \x01(\v2\x17.fermata.v1.GuestResetsR\x06resets\"d\n" +
+	"\vGuestResets\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12 \n" +
+	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
+	"lastUnixNs\x12\x1d\n" +
+	"\n" +
+	"last_cause\x18\x03 \x01(\tR\tlastCause\"\xfa\x03\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -13598,7 +13674,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 165)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 166)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13686,100 +13762,101 @@ var file_fermata_proto_goTypes = []any{
 	(*Event)(nil),                   // 83: fermata.v1.Event
 	(*Cluster)(nil),                 // 84: fermata.v1.Cluster
 	(*GuestStatus)(nil),             // 85: fermata.v1.GuestStatus
-	(*NICStatus)(nil),               // 86: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 87: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 88: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 89: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 90: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 91: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 92: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 93: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 94: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 95: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 96: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 97: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 98: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 99: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 100: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 101: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 102: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 103: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 104: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 105: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 106: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 107: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 108: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 109: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 110: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 111: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 112: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 113: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 114: fermata.v1.CloudInit
-	(*Topology)(nil),                // 115: fermata.v1.Topology
-	(*User)(nil),                    // 116: fermata.v1.User
-	(*GuestHooks)(nil),              // 117: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 118: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 119: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 120: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 121: fermata.v1.Peer
-	(*PeerCard)(nil),                // 122: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 123: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 124: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 125: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 126: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 127: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 128: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 129: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 130: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 131: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 132: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 133: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 134: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 135: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 136: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 137: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 138: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 139: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 140: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 141: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 142: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 143: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 144: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 145: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 146: fermata.v1.FinishRoundReply
-	(*DrainCheckpointRequest)(nil),  // 147: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 148: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 149: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 150: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 151: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 152: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 153: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 154: fermata.v1.TierPart
-	(*TierPack)(nil),                // 155: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 156: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 157: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 158: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 159: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 160: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 161: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 162: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 163: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 164: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 165: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 166: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 167: fermata.v1.Backlog
-	nil,                             // 168: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 169: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 170: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 171: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 172: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 173: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 174: fermata.v1.NodeTier.NewestEntry
+	(*GuestResets)(nil),             // 86: fermata.v1.GuestResets
+	(*NICStatus)(nil),               // 87: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 88: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 89: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 90: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 91: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 92: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 93: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 94: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 95: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 96: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 97: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 98: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 99: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 100: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 101: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 102: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 103: fermata.v1.UplinkStatus
+	(*RegisterRequest)(nil),         // 104: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 105: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 106: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 107: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 108: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 109: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 110: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 111: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 112: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 113: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 114: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 115: fermata.v1.CloudInit
+	(*Topology)(nil),                // 116: fermata.v1.Topology
+	(*User)(nil),                    // 117: fermata.v1.User
+	(*GuestHooks)(nil),              // 118: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 119: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 120: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 121: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 122: fermata.v1.Peer
+	(*PeerCard)(nil),                // 123: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 124: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 125: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 126: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 127: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 128: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 129: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 130: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 131: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 132: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 133: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 134: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 135: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 136: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 137: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 138: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 139: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 140: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 141: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 142: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 143: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 144: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 145: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 146: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 147: fermata.v1.FinishRoundReply
+	(*DrainCheckpointRequest)(nil),  // 148: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 149: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 150: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 151: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 152: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 153: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 154: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 155: fermata.v1.TierPart
+	(*TierPack)(nil),                // 156: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 157: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 158: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 159: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 160: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 161: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 162: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 163: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 164: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 165: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 166: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 167: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 168: fermata.v1.Backlog
+	nil,                             // 169: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 170: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 171: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 172: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 173: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 174: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 175: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	84,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	168, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	169, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -13790,274 +13867,275 @@ var file_fermata_proto_depIdxs = []int32{
 	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	87,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	169, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	88,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	170, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	170, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	171, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	94,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	95,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
 	60,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
 	61,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
 	61,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
 	71,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	118, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	119, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
 	73,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
 	74,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
 	73,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
 	75,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
 	82,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
 	84,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	87,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	90,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	92,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	88,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	91,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	93,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
 	52,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
 	85,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	102, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	103, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
 	85,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	32,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
 	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
 	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	148, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	149, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
 	7,   // 47: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	86,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	87,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
 	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	171, // 51: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	88,  // 52: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 53: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	89,  // 54: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	91,  // 55: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	25,  // 56: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	24,  // 57: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	89,  // 58: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	93,  // 59: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	85,  // 60: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	102, // 61: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	95,  // 62: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	12,  // 63: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	172, // 64: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	149, // 65: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	96,  // 66: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	97,  // 67: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 68: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 69: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	100, // 70: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	101, // 71: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	98,  // 72: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	94,  // 73: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	106, // 74: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	57,  // 75: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	105, // 76: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	105, // 77: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	150, // 78: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	57,  // 79: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	106, // 80: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	106, // 81: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	73,  // 82: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	74,  // 83: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	109, // 84: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	75,  // 85: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	75,  // 86: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	106, // 87: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	110, // 88: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	119, // 89: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	120, // 90: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	118, // 91: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	117, // 92: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 93: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	116, // 94: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	115, // 95: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	114, // 96: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	144, // 97: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	122, // 98: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	106, // 99: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	113, // 100: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	121, // 101: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	142, // 102: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	98,  // 103: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	99,  // 104: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 105: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 106: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 107: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	123, // 108: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	127, // 109: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 110: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	106, // 111: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	106, // 112: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	85,  // 113: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	106, // 114: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	106, // 115: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	134, // 116: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 117: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 118: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	151, // 119: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	134, // 120: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	134, // 121: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	141, // 122: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	142, // 123: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	88,  // 124: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	144, // 125: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	118, // 126: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	143, // 127: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	127, // 128: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	134, // 129: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	173, // 130: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	174, // 131: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	150, // 132: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	153, // 133: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	152, // 134: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	155, // 135: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	157, // 136: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	154, // 137: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	141, // 138: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	154, // 139: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	153, // 140: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	158, // 141: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	158, // 142: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	154, // 143: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	150, // 144: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	164, // 145: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	18,  // 146: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 147: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 148: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 149: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 150: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 151: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 152: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 153: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 154: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 155: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 156: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 157: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 158: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 159: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 160: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	147, // 161: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	45,  // 162: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 163: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 164: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 165: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 166: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 167: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 168: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 169: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	57,  // 170: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	58,  // 171: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	62,  // 172: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	64,  // 173: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	65,  // 174: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	66,  // 175: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	68,  // 176: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 177: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	70,  // 178: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	76,  // 179: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	77,  // 180: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	78,  // 181: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 182: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 183: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 184: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 185: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	103, // 186: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	107, // 187: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	124, // 188: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	123, // 189: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	128, // 190: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	130, // 191: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	132, // 192: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	66,  // 193: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	68,  // 194: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 195: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	70,  // 196: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	108, // 197: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	111, // 198: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	135, // 199: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	137, // 200: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	139, // 201: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	145, // 202: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	152, // 203: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	159, // 204: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	160, // 205: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	150, // 206: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	162, // 207: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	155, // 208: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	165, // 209: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	166, // 210: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	84,  // 211: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 212: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	84,  // 213: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	83,  // 214: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	83,  // 215: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 216: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	84,  // 217: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	84,  // 218: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	83,  // 219: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	61,  // 220: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 221: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 222: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	87,  // 223: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	83,  // 224: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 225: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	83,  // 226: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	83,  // 227: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	83,  // 228: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 229: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	94,  // 230: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	94,  // 231: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	83,  // 232: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 233: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 234: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	57,  // 235: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	59,  // 236: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	63,  // 237: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	61,  // 238: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	61,  // 239: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	67,  // 240: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	69,  // 241: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	81,  // 242: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 243: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	75,  // 244: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	79,  // 245: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	79,  // 246: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	83,  // 247: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 248: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 249: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 250: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	104, // 251: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	94,  // 252: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	125, // 253: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	126, // 254: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	129, // 255: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	131, // 256: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	133, // 257: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	67,  // 258: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	69,  // 259: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	81,  // 260: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72,  // 261: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	110, // 262: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	112, // 263: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	136, // 264: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	138, // 265: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	140, // 266: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	146, // 267: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	156, // 268: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	140, // 269: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	140, // 270: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	161, // 271: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	163, // 272: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	164, // 273: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	167, // 274: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	167, // 275: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	211, // [211:276] is the sub-list for method output_type
-	146, // [146:211] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	86,  // 51: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	172, // 52: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	89,  // 53: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 54: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	90,  // 55: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	92,  // 56: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 57: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 58: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	90,  // 59: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	94,  // 60: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	85,  // 61: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	103, // 62: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	96,  // 63: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 64: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	173, // 65: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	150, // 66: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	97,  // 67: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	98,  // 68: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 69: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 70: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	101, // 71: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	102, // 72: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	99,  // 73: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	95,  // 74: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	107, // 75: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	57,  // 76: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	106, // 77: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	106, // 78: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	151, // 79: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	57,  // 80: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	107, // 81: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	107, // 82: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	73,  // 83: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	74,  // 84: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	110, // 85: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	75,  // 86: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	75,  // 87: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	107, // 88: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	111, // 89: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	120, // 90: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	121, // 91: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	119, // 92: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	118, // 93: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 94: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	117, // 95: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	116, // 96: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	115, // 97: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	145, // 98: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	123, // 99: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	107, // 100: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	114, // 101: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	122, // 102: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	143, // 103: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	99,  // 104: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	100, // 105: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 106: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 107: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 108: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	124, // 109: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	128, // 110: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 111: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	107, // 112: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	107, // 113: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	85,  // 114: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	107, // 115: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	107, // 116: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	135, // 117: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 118: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 119: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	152, // 120: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	135, // 121: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	135, // 122: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	142, // 123: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	143, // 124: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	89,  // 125: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	145, // 126: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	119, // 127: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	144, // 128: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	128, // 129: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	135, // 130: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	174, // 131: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	175, // 132: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	151, // 133: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	154, // 134: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	153, // 135: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	156, // 136: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	158, // 137: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	155, // 138: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	142, // 139: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	155, // 140: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	154, // 141: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	159, // 142: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	159, // 143: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	155, // 144: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	151, // 145: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	165, // 146: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 147: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 148: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 149: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 150: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 151: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 152: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 153: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 154: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 155: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 156: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 157: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 158: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 159: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 160: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 161: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	148, // 162: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 163: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 164: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 165: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 166: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 167: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 168: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 169: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 170: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	57,  // 171: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	58,  // 172: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	62,  // 173: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	64,  // 174: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	65,  // 175: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	66,  // 176: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	68,  // 177: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 178: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	70,  // 179: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	76,  // 180: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	77,  // 181: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	78,  // 182: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 183: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 184: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 185: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 186: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	104, // 187: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	108, // 188: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	125, // 189: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	124, // 190: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	129, // 191: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	131, // 192: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	133, // 193: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	66,  // 194: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	68,  // 195: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 196: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	70,  // 197: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	109, // 198: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	112, // 199: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	136, // 200: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	138, // 201: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	140, // 202: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	146, // 203: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	153, // 204: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	160, // 205: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	161, // 206: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	151, // 207: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	163, // 208: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	156, // 209: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	166, // 210: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	167, // 211: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	84,  // 212: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 213: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	84,  // 214: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	83,  // 215: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	83,  // 216: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 217: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	84,  // 218: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	84,  // 219: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	83,  // 220: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	61,  // 221: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 222: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 223: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	88,  // 224: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	83,  // 225: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 226: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	83,  // 227: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	83,  // 228: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	83,  // 229: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 230: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	95,  // 231: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	95,  // 232: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	83,  // 233: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 234: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 235: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	57,  // 236: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	59,  // 237: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	63,  // 238: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	61,  // 239: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	61,  // 240: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	67,  // 241: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	69,  // 242: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	81,  // 243: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 244: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	75,  // 245: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	79,  // 246: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	79,  // 247: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	83,  // 248: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 249: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 250: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 251: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	105, // 252: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	95,  // 253: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	126, // 254: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	127, // 255: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	130, // 256: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	132, // 257: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	134, // 258: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	67,  // 259: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	69,  // 260: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	81,  // 261: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	72,  // 262: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	111, // 263: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	113, // 264: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	137, // 265: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	139, // 266: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	141, // 267: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	147, // 268: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	157, // 269: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	141, // 270: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	141, // 271: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	162, // 272: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	164, // 273: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	165, // 274: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	168, // 275: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	168, // 276: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	212, // [212:277] is the sub-list for method output_type
+	147, // [147:212] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -14079,7 +14157,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   165,
+			NumMessages:   166,
 			NumExtensions: 0,
 			NumServices:   6,
 		},
