@@ -4,12 +4,19 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
 
-// mostWords is the size of all documents together, as wc -w counts it. They can be read in half a day.
-const mostWords = 40000
+// Limits in words, as wc -w counts them. A page can be read in ten minutes, and the manual in half a day.
+const (
+	pageWords   = 1500
+	manualWords = 32000
+)
+
+// longPages consist of tables to look things up in.
+var longPages = []string{"docs/performance.md", "docs/settings.md", "docs/specification.md"}
 
 // markdown returns the text of each Markdown file by its name.
 func markdown(t *testing.T) map[string]string {
@@ -29,13 +36,20 @@ func markdown(t *testing.T) map[string]string {
 }
 
 func TestDocuments_AreShort(t *testing.T) {
-	words := 0
-	for _, text := range markdown(t) {
-		words += len(strings.Fields(text))
+	const advice = "\n\twhy: a manual must be short enough to be read" +
+		"\n\tinstead: say each thing once, and move what concerns one package beside its code"
+	total := 0
+	for name, text := range markdown(t) {
+		if name != "README.md" && !strings.HasPrefix(name, "docs/") {
+			continue
+		}
+		words := len(strings.Fields(text))
+		if total += words; words > pageWords && !slices.Contains(longPages, name) {
+			t.Errorf("%s has %d words, want at most %d"+advice, name, words, pageWords)
+		}
 	}
-	if words > mostWords {
-		t.Errorf("the documents have %d words, want at most %d\n\twhy: a manual must be short enough to be read"+
-			"\n\tinstead: say each thing once, and move what concerns one package beside its code", words, mostWords)
+	if total > manualWords {
+		t.Errorf("the manual has %d words, want at most %d"+advice, total, manualWords)
 	}
 }
 
