@@ -52,6 +52,7 @@ func TestTier_NodesDie(t *testing.T) {
 	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1,g2=n2")
 	r.flawless()
 
+	r.part("aborted rounds", (*rig).rollBackAfterAborts)
 	ofRound := transientSteps()
 	ofDrain := slices.DeleteFunc(failpoint.TierPoints(), func(p failpoint.Point) bool {
 		return slices.Contains(ofRound, p)

@@ -130,7 +130,7 @@ func (img *Image) checkBase(r *Repository, size int64) error {
 	case !img.settled.Load():
 		return fmt.Errorf("writer of the base has not finished: %w", ErrBaseGone)
 	default:
-		return nil
+		return img.checkLeaves()
 	}
 }
 

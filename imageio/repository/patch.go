@@ -28,7 +28,7 @@ type patches struct {
 // planPatch notes leaf i, which must be read, if some of its data has not changed.
 func (p *put) planPatch(i int) {
 	part := p.part(i)
-	if p.patching() && !p.data.Within(part).Subtract(p.changed.Within(part)).Empty() {
+	if p.patching() && !p.w.r.transient && !p.data.Within(part).Subtract(p.changed.Within(part)).Empty() {
 		p.patches.leaves = append(p.patches.leaves, i)
 		p.patches.ids = append(p.patches.ids, p.opt.Base.leaf(i).id)
 	}

@@ -12,6 +12,11 @@ import (
 //
 // On error: ErrBaseGone, or an error of the source.
 func (p *put) plan() (*leafQueue, error) {
+	if p.opt.Partial != nil {
+		if err := p.buildOn(p.opt.Partial); err != nil {
+			return nil, err
+		}
+	}
 	if p.opt.Base != nil {
 		if err := p.opt.Base.checkBase(p.w.r, p.size); err != nil {
 			return nil, err

@@ -24,6 +24,8 @@ type PutOptions struct {
 	// ErrBaseGone; so call Refresh first, as for NewWriter. If such a pack disappears later,
 	// Finish fails with ErrPackMissing, and the next round must do without this Base.
 	Base *Image
+	// Partial takes the place of Base. PutImage reads the leaves that it lacks, so the source's Data must cover them.
+	Partial *Partial
 	// Patch also takes the unchanged pages of a changed leaf from Base, so that only changed pages
 	// are read. It costs reading that leaf from the repository, which pays if the source is a disk.
 	// On a tier it reads nothing, and applies to leaves that were put there recently with Patch.
@@ -146,7 +148,7 @@ type put struct {
 	tracked Tracked // src, or nil if it does not track changes
 	size    int64
 	data    extent.Set
-	changed extent.Set // empty if tracked is nil
+	changed extent.Set // ignored if tracked is nil
 	opt     PutOptions
 
 	referred []referredFile // in the order of preference

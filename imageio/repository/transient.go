@@ -36,53 +36,6 @@ func (r *Repository) ForgetTransient(exists func(pack.ID) bool) {
 // Owns reports whether img was put through r, or made for it by Rebase.
 func (r *Repository) Owns(img *Image) bool { return img.r.index == r.index }
 
-// Rebase makes an image of another Repository value usable as PutOptions.Base in r. lacking is as for BaseOf.
-//
-// Unless onto is nil, the result needs no packs of the repository but those of onto, which is another generation of
-// the image. If r does not come from OnTier, the result needs no transient packs.
-func (r *Repository) Rebase(img, onto *Image) (base *Image, lacking extent.Set) {
-	size := img.Ref.Size
-	base = &Image{Ref: img.Ref, r: r, branches: make([][]leaf, len(img.branches))}
-	for b, branch := range img.branches {
-		for n, l := range branch {
-			i, from := b*object.Fanout+n, img
-			if l.id.IsZero() {
-				continue
-			}
-			if onto != nil && onto.Ref.Size == size && onto.leaf(i).id == l.id {
-				from = onto
-			}
-			var usable bool
-			if l.packs, usable = r.ordinals(from.r, from.leaf(i).packs, onto != nil && from == img); !usable {
-				lacking.Add(leafPart(i, size))
-				continue
-			}
-			base.reserve(i, size)
-			base.set(i, l)
-		}
-	}
-	base.settled.Store(true)
-	return base, lacking
-}
-
-// ordinals translates the ordinals that packs have in from, and reports whether r may rely on all of these packs.
-func (r *Repository) ordinals(from *Repository, packs []uint32, onlyTransient bool) (_ []uint32, usable bool) {
-	here := make([]uint32, len(packs))
-	for i, ordinal := range packs {
-		id := from.index.PackID(ordinal)
-		if onlyTransient && !id.Transient() {
-			return nil, false
-		}
-		if r.transient {
-			here[i] = r.index.Add(id, nil) // without its objects, so that no new leaf relies on them
-		} else if here[i], usable = r.index.Ordinal(id); !usable {
-			return nil, false
-		}
-	}
-	slices.Sort(here)
-	return here, true
-}
-
 // PutStored is PutImage for an image that rd can read, such as one of a transient checkpoint. It reads only the leaves
 // that differ from those of opt.Base.
 func (w *Writer) PutStored(ctx context.Context, rd *Reader, ref Ref, opt PutOptions) (*Image, error) {

@@ -126,15 +126,19 @@ func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*targe
 	t := &target{key: at, origin: member.Origin{Ref: ref, Guide: obj.Guide, Packs: p.source.Packs}}
 	if ref == from.Ref && from.Leaves != nil {
 		t.origin.Leaves = from.Leaves
-		return t, nil
+	} else if t.origin.Leaves, err = p.source.Reader.Leaves(ctx, ref); err != nil {
+		return nil, err
 	}
-	if t.origin.Leaves, err = p.source.Reader.Leaves(ctx, ref); err != nil || ref == from.Ref {
+	if err := repository.CheckLeaves(ref, t.origin.Leaves); err != nil || ref == from.Ref {
 		return t, err
 	}
 	if from.Leaves == nil {
 		if from.Leaves, err = p.leavesOf(ctx, from); err != nil { // this says nothing about the checkpoint
 			return nil, fault.New(fault.NotFound, "the image from which it was restored cannot be read: %v", err)
 		}
+	}
+	if err := repository.CheckLeaves(from.Ref, from.Leaves); err != nil {
+		return nil, err
 	}
 	for i, id := range t.origin.Leaves {
 		if id != from.Leaves[i] {
