@@ -2,10 +2,14 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 
+	"fermata/imageio/damage"
+	"fermata/imageio/frame"
 	"fermata/imageio/manifest"
 )
 
@@ -19,6 +23,11 @@ type Entry struct {
 
 // Intact reports whether nothing is known to be wrong with a checkpoint.
 func (e Entry) Intact() bool { return e.Err == nil && e.Damage == nil }
+
+// IsOutage reports whether an error concerns the file system or this process, and not the file that was being read.
+func IsOutage(err error) bool {
+	return err != nil && !damage.Shows(err) && !errors.Is(err, frame.ErrNewerFormat) && !errors.Is(err, fs.ErrPermission)
+}
 
 // Clusters lists the clusters that have outcomes, sorted by name.
 func (c *Catalog) Clusters(_ context.Context) ([]string, error) {
@@ -63,7 +72,7 @@ func (c *Catalog) ClustersAndImages() ([]string, error) {
 
 // Checkpoints lists the checkpoints of a cluster, oldest first, with their known damage.
 // A manifest that cannot be read becomes an entry with an error. It is not left out,
-// because a restart must skip it knowingly.
+// because a restart must skip it knowingly. An outage (IsOutage) fails the whole list.
 func (c *Catalog) Checkpoints(ctx context.Context, cluster string) ([]Entry, error) {
 	l, err := c.list(cluster)
 	if err != nil {
@@ -75,6 +84,9 @@ func (c *Catalog) Checkpoints(ctx context.Context, cluster string) ([]Entry, err
 			return nil, err
 		}
 		rec, err := c.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch})
+		if IsOutage(err) {
+			return nil, err
+		}
 		if err == nil && rec.Outcome != OutcomeCommitted {
 			continue
 		}

@@ -28,6 +28,9 @@ type Damage struct {
 	Guests []string
 }
 
+// Unread reports whether the file system has refused to read the bytes, so that nobody has seen them to be wrong.
+func (d Damage) Unread() bool { return strings.Contains(d.Reason, syscall.EIO.Error()) }
+
 // KnownDamage is the damage that verifications have found in a checkpoint. The repository
 // keeps it until a verification reads the whole checkpoint and finds it intact.
 type KnownDamage struct {
@@ -59,7 +62,7 @@ func (k *KnownDamage) String() string {
 
 // MayHavePassed reports whether the damage includes read errors. A file system also returns those during an outage.
 func (k *KnownDamage) MayHavePassed() bool {
-	return slices.ContainsFunc(k.Damage, func(d Damage) bool { return strings.Contains(d.Reason, syscall.EIO.Error()) })
+	return slices.ContainsFunc(k.Damage, Damage.Unread)
 }
 
 // joinSome joins the first few names and says how many more there are.

@@ -116,7 +116,12 @@ func (s *Store) at(id pack.ID, open func(path string) error) error {
 		if ferr != nil {
 			return ferr
 		}
-		if err = open(path); !errors.Is(err, fs.ErrNotExist) {
+		if err = open(path); path != s.path(id) { // SettleMove may have put an empty file in its place
+			if _, ferr := s.find(id); ferr != nil {
+				return ferr
+			}
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -133,7 +138,16 @@ func (s *Store) Open(id pack.ID) (f vfs.File, err error) {
 		}
 		return nil
 	})
-	return f, err
+	return closedAfter(f, err), err
+}
+
+// closedAfter returns f, or closes it and returns nil if there is an error.
+func closedAfter(f vfs.File, err error) vfs.File {
+	if err == nil || f == nil {
+		return f
+	}
+	_ = f.Close() // opened for reading: nothing can be lost
+	return nil
 }
 
 // trailer reads the trailer of a pack, or of the pack that it has moved to.
@@ -165,7 +179,7 @@ func (s *Store) OpenWithTrailer(id pack.ID) (t *pack.Trailer, f vfs.File, err er
 		}
 		return err
 	})
-	return t, f, err
+	return t, closedAfter(f, err), err
 }
 
 // CheckHeader checks that the header of a pack is equal to the copy in its trailer. Readers

@@ -196,6 +196,8 @@ type Repository struct {
 	files  *durable.Dir // immutable
 	bounds *vfs.Bounds  // limits how long operations on cfg.FS may take; see Within
 
+	identity *durable.Identity // immutable
+
 	index *index.Index // objects that writers need not store again; see Refresh
 	room  *indexRoom   // limits the memory of index
 	seed  maphash.Seed // immutable; secret of the fingerprints in Images
@@ -229,7 +231,7 @@ func (r *Repository) lookIn(files *durable.Dir) {
 // repository is not there, for example because its file system is not mounted.
 func (r *Repository) over(fsys vfs.FS) *durable.Dir {
 	files := *r.files
-	files.FS = durable.Present(fsys, r.recordPath())
+	files.FS = r.identity.Guard(fsys)
 	return &files
 }
 
@@ -348,8 +350,19 @@ func (r *Repository) create(ctx context.Context) error {
 	if durable.IsTaken(err) {
 		return ErrExists
 	}
+	if err != nil {
+		return err
+	}
+	return r.identify()
+}
+
+func (r *Repository) identify() (err error) {
+	r.identity, err = durable.ReadIdentity(r.files.FS, r.recordPath(), recordKind(plainRecord).MaxLen())
 	return err
 }
+
+// CheckPresent returns an error, usually ErrAway, unless the repository's own record can be read now.
+func (r *Repository) CheckPresent() error { return r.identity.Check(r.files.FS) }
 
 func (r *Repository) makeDirs(ctx context.Context) error {
 	if err := r.files.Ensure(r.cfg.Dir); err != nil {
@@ -374,22 +387,22 @@ func Open(_ context.Context, cfg Config) (*Repository, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open repository: %w", err)
 	}
-	data, err := vfs.ReadFile(r.files.FS, r.recordPath(), recordKind(plainRecord).MaxLen())
+	err = r.identify()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open repository %s: %w", cfg.Dir, errors.Join(ErrNotRepository, err))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open repository %s: %w", cfg.Dir, err)
 	}
-	rec, err := decodeRecord(data)
+	rec, err := decodeRecord(r.identity.Record)
 	if err == nil {
-		r.id = rec.ID
+		r.id, r.files = rec.ID, r.over(r.files.FS)
 		err = r.unlock(rec.Cipher != "")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open repository %s: %w", cfg.Dir, err)
 	}
-	r.lookIn(r.over(r.files.FS))
+	r.lookIn(r.files)
 	return r, nil
 }
 

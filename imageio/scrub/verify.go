@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"sync"
 
@@ -92,7 +93,8 @@ type scan struct {
 	bad   []badRun // runs with damage
 	bytes uint64   // uncompressed data that is intact
 
-	base *unusableBase // of a reference pack, or nil
+	base      *unusableBase // of a reference pack, or nil
+	confirmed bool          // a verification has concluded with it
 }
 
 // unusableBase says why pages of a base image could not be verified.
@@ -127,9 +129,22 @@ func (s scans) unverified() (reasons []string, changed bool) {
 // true, and only headers and trailers of the others. It uses the scans in known and adds new
 // ones.
 func verifyWith(ctx context.Context, r *repository.Repository, m *manifest.Manifest, opt VerifyOptions, known scans, read func(pack.ID) bool) (VerifyReport, error) {
+	doubted := false
 	for range packstore.MaxMoves {
 		v := &verify{r: r, opt: opt, scans: known, read: read, runs: map[place]int{}, objects: map[place]int{}, bad: map[pack.ID]bool{}, whole: map[object.Ref]bool{}}
 		err := v.run(ctx, m)
+		if err == nil && !doubted && slices.ContainsFunc(v.report.Damage, catalog.Damage.Unread) {
+			// A read error counts only if it comes before and after a moment at which the file system works.
+			if err := r.CheckPresent(); err != nil {
+				return VerifyReport{}, err
+			}
+			maps.DeleteFunc(known, func(id pack.ID, s *scan) bool { return v.bad[id] && !s.confirmed })
+			doubted = true
+			continue
+		}
+		if err == nil {
+			v.conclude()
+		}
 		var moved *packstore.MovedError
 		if !errors.As(err, &moved) {
 			return v.report, err
@@ -206,7 +221,6 @@ func (v *verify) run(ctx context.Context, m *manifest.Manifest) error {
 			return err
 		}
 	}
-	scanned := append(ids, rd.Index.Packs()...) // the packs in the manifest, and those that they have moved to
 	for i := range m.Guests {
 		for _, o := range m.Guests[i].Objects {
 			if err := v.follow(ctx, m.Guests[i].Name, o.Ref()); err != nil {
@@ -215,8 +229,16 @@ func (v *verify) run(ctx context.Context, m *manifest.Manifest) error {
 		}
 	}
 	slices.SortStableFunc(v.report.Damage, func(a, b catalog.Damage) int { return cmp.Compare(a.Object, b.Object) })
-	v.report.noteUnrecorded(v.mark(scanned))
 	return nil
+}
+
+// conclude acts on what run has found.
+func (v *verify) conclude() {
+	for id := range v.bad {
+		v.scans[id].confirmed = true
+	}
+	// These are the packs in the manifest, and those that they have moved to.
+	v.report.noteUnrecorded(v.mark(slices.Concat(v.rd.Packs, v.rd.Index.Packs())))
 }
 
 // add adds damage of a pack to the report and returns its position there.

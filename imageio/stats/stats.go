@@ -156,6 +156,9 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 	n := &counter{r: r, bases: map[object.Ref]uint64{}}
 	for _, e := range images {
 		image := n.image(ctx, e)
+		if e.Err == nil && catalog.IsOutage(image.Err) {
+			return image.Err
+		}
 		s.Images = append(s.Images, image)
 		s.UniqueBytes += image.NewBytes
 	}
@@ -165,6 +168,9 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 		if e.Err == nil {
 			c.Created, c.Label, c.StoredBytes = time.Unix(0, e.Manifest.CreatedUnixNS).UTC(), e.Manifest.Label, e.Manifest.Stats.StoredBytes
 			c.Err = n.checkpoint(ctx, e.Manifest, &c)
+			if catalog.IsOutage(c.Err) {
+				return c.Err
+			}
 			if err := ctx.Err(); err != nil {
 				return err
 			}

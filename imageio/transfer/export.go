@@ -357,8 +357,10 @@ func (in *importer) next(kinds ...frame.Kind) (body []byte, kind frame.Kind, err
 // peek returns the magic number of the next frame, and a reader for the whole frame.
 func peek(from io.Reader) (magic []byte, all io.Reader, err error) {
 	magic = make([]byte, 8)
-	if _, err := io.ReadFull(from, magic); err != nil {
+	if _, err := io.ReadFull(from, magic); err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, nil, damage.New(exportKind().Name, fmt.Errorf("truncated: %w", err))
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("read the export: %w", err)
 	}
 	return magic, io.MultiReader(bytes.NewReader(magic), from), nil
 }

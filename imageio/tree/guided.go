@@ -143,9 +143,12 @@ func (rd *Reader) ReadTrailers(ctx context.Context) error {
 // usable returns an error if no pack can be read, or if one has a newer format.
 func (rd *Reader) usable() error {
 	for _, id := range rd.Packs {
-		if err := rd.Failed[id]; err != nil && (len(rd.Failed) == len(rd.Packs) || errors.Is(err, frame.ErrNewerFormat)) {
+		if err := rd.Failed[id]; errors.Is(err, frame.ErrNewerFormat) {
 			return err
 		}
+	}
+	if len(rd.Failed) == len(rd.Packs) {
+		return rd.FirstFailed
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ import (
 type Reader struct {
 	Packs       []pack.ID         // in ascending order
 	Failed      map[pack.ID]error // packs that cannot be read
-	FirstFailed error             // the error of the lowest pack in Failed; nil if there is none
+	FirstFailed error             // of the lowest pack in Failed, preferring those that may be intact; or nil
 	Index       *index.Index      // the objects, each located in the lowest pack that holds it
 	// Lost is called with every object of which no pack has an intact copy, and the Reader
 	// continues without that object. known reports whether a pack lists the object. Calls
@@ -59,6 +59,7 @@ type Reader struct {
 	loading *semaphore.Weighted                      // of weight 1; held while trailers are read again
 	moved   map[pack.ID]map[object.ID]index.Location // guarded by loading; see movedTo
 	copies  map[object.ID][]index.Location           // guarded by loading; nil until it is needed; see spares
+	unread  error                                    // of a pack that may have further copies; set with copies
 }
 
 // Open returns a reader for packs, usually those of a manifest. It reads their trailers. If
@@ -139,10 +140,9 @@ func (rd *Reader) addPacks(ctx context.Context, ids []pack.ID) (map[pack.ID]erro
 func (rd *Reader) noteFailed(failed map[pack.ID]error) {
 	clear(rd.Failed)
 	maps.Copy(rd.Failed, failed)
+	rd.FirstFailed = nil
 	for _, id := range rd.Packs {
-		if rd.FirstFailed = rd.Failed[id]; rd.FirstFailed != nil {
-			break
-		}
+		rd.FirstFailed = milder(rd.FirstFailed, rd.Failed[id])
 	}
 }
 

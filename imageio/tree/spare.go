@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -41,10 +42,22 @@ func (rd *Reader) fetchSpare(ctx context.Context, batch []Want, cause error, del
 			continue
 		}
 		if err := rd.lose(w, true, cause); err != nil {
-			return err
+			return milder(err, rd.unread)
 		}
 	}
-	return rd.Fetch(ctx, again, deliver)
+	if err := rd.Fetch(ctx, again, deliver); err != nil {
+		return milder(err, cause)
+	}
+	return nil
+}
+
+// milder chooses between the errors of two places that may hold an object. It returns a, unless that is nil, or is
+// damage while b is another error: the object is not lost as long as one place may be intact.
+func milder(a, b error) error {
+	if a == nil || b != nil && errors.Is(a, damage.ErrCorrupt) && !errors.Is(b, damage.ErrCorrupt) {
+		return b
+	}
+	return a
 }
 
 // mayBeIntact reports whether a copy that could not be read because of err keeps the Reader
@@ -82,9 +95,12 @@ func (rd *Reader) spares(ctx context.Context) (map[object.ID][]index.Location, e
 }
 
 func (rd *Reader) findSpares(ctx context.Context) (map[object.ID][]index.Location, error) {
+	rd.unread = nil
 	var mu sync.Mutex
 	copies := map[object.ID][]index.Location{} // guarded by mu
 	err := rd.store.Trailers(ctx, rd.Packs, func(_ int, id pack.ID, t *pack.Trailer, err error) error {
+		mu.Lock()
+		defer mu.Unlock()
 		switch {
 		case err == nil && t.Reference != nil && rd.Lost != nil:
 			return nil // which objects are lost must not depend on the files of this machine
@@ -92,10 +108,9 @@ func (rd *Reader) findSpares(ctx context.Context) (map[object.ID][]index.Locatio
 		case rd.mayBeIntact(err):
 			return err
 		default:
+			rd.unread = milder(rd.unread, err)
 			return nil // the copies in this pack are of no use
 		}
-		mu.Lock()
-		defer mu.Unlock()
 		rd.eachPlace(id, t, func(o object.ID, here, first index.Location) {
 			if here != first {
 				copies[o] = append(copies[o], here)

@@ -15,6 +15,7 @@
 package vfs
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -82,6 +83,16 @@ type Info struct {
 // ReadFile returns the contents of a file. A file of more than limit bytes is
 // damaged, because no writer creates one.
 func ReadFile(fsys FS, name string, limit int64) (data []byte, err error) {
+	const attempts = 3 // another file may take the name between Stat and Open
+	for range attempts {
+		if data, err = readFile(fsys, name, limit); !errors.Is(err, damage.ErrCorrupt) {
+			break
+		}
+	}
+	return data, err
+}
+
+func readFile(fsys FS, name string, limit int64) (data []byte, err error) {
 	info, err := fsys.Stat(name)
 	if err != nil {
 		return nil, err
@@ -94,15 +105,15 @@ func ReadFile(fsys FS, name string, limit int64) (data []byte, err error) {
 		return nil, err
 	}
 	defer f.Close() // opened for reading: nothing can be lost
-	data = make([]byte, info.Size)
+	data = make([]byte, info.Size+1)
 	n, err := f.ReadAt(data, 0)
 	if err != nil && err != io.EOF {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	if n < len(data) {
-		return nil, damage.New("file "+name, fmt.Errorf("only %d of %d bytes: %w", n, len(data), io.ErrUnexpectedEOF))
+	if int64(n) != info.Size {
+		return nil, damage.New("file "+name, fmt.Errorf("read %d of %d bytes: %w", n, info.Size, io.ErrUnexpectedEOF))
 	}
-	return data, nil
+	return data[:n], nil
 }
 
 // WriteFile creates a file with the given contents. It makes the contents durable,

@@ -1,0 +1,61 @@
+package durable
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"fermata/imageio/damage"
+	"fermata/imageio/vfs"
+)
+
+// Identity is the file that makes a directory a repository, as it was when the repository was opened.
+type Identity struct {
+	Record []byte // its contents; nil: any will do
+
+	path  string
+	limit int64
+	info  vfs.Info
+}
+
+// ReadIdentity reads that file, which has at most limit bytes.
+func ReadIdentity(fsys vfs.FS, path string, limit int64) (id *Identity, err error) {
+	id = &Identity{path: path, limit: limit}
+	if id.info, err = fsys.Stat(path); err != nil {
+		return nil, err
+	}
+	if id.Record, err = vfs.ReadFile(fsys, path, limit); err != nil {
+		return nil, err
+	}
+	return id, nil
+}
+
+// Guard is like Present, and also returns ErrAway if the directory has become another repository.
+func (id *Identity) Guard(fsys vfs.FS) vfs.FS { return present{fsys, id} }
+
+// Check reads the file again, and returns an error unless the repository is still there.
+func (id *Identity) Check(fsys vfs.FS) error {
+	record, err := vfs.ReadFile(fsys, id.path, id.limit)
+	if err == nil && !bytes.Equal(record, id.Record) {
+		return fmt.Errorf("%w (%s is now that of another repository; to use that, restart this program)", ErrAway, id.path)
+	}
+	return unreachable(err)
+}
+
+// glance is like Check, but does not read a file that looks unchanged.
+func (id *Identity) glance(fsys vfs.FS) error {
+	info, err := fsys.Stat(id.path)
+	if err != nil || id.Record == nil || info.Size == id.info.Size && info.Modified.Equal(id.info.Modified) {
+		return unreachable(err)
+	}
+	return id.Check(fsys)
+}
+
+// unreachable replaces those errors of the file by ErrAway that callers would take for a statement about other files.
+func unreachable(err error) error {
+	if errors.Is(err, fs.ErrNotExist) || damage.Shows(err) {
+		return fmt.Errorf("%w (%v)", ErrAway, err)
+	}
+	return err
+}
