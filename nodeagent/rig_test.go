@@ -62,6 +62,8 @@ func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { re
 func (m *fakeMachine) DialConsole(context.Context) (net.Conn, error)        { return <-m.console, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
 func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
+func (m *fakeMachine) Resets() vmm.Resets                                   { return vmm.Resets{} }
+func (m *fakeMachine) WasReset() <-chan struct{}                            { return nil }
 func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }
 func (m *fakeMachine) ReadySave(context.Context) error                      { return nil }
 

@@ -117,6 +117,9 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 	defer cancel()
 	s.Pid = int32(g.Machine.PID())
 	s.MemoryBytes, s.Vcpus = g.Owner().Size()
+	if r := g.Machine.Resets(); r.Count > 0 {
+		s.Resets = &api.GuestResets{Count: r.Count, LastUnixNs: r.Last.UnixNano(), LastCause: string(r.LastCause)}
+	}
 	if s.Memory.GetWaiting() && s.State != api.GuestState_GUEST_STATE_DEAD { // QEMU would say that it runs, or nothing
 		if s.State = api.GuestState_GUEST_STATE_PAUSED; s.Memory.Damaged {
 			s.Ending = api.GuestEnding_GUEST_ENDING_HUNG

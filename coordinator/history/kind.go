@@ -44,6 +44,7 @@ const (
 	GuestExited       = "guest-exited"
 	GuestPanicked     = "guest-panicked"
 	GuestHung         = "guest-hung"
+	GuestReset        = "guest-reset"
 	GuestWaiting      = "guest-waiting" // for lazy memory that does not arrive
 	GuestPoweredOff   = "guest-powered-off"
 	FaultEnded        = "fault-ended" // one that was injected
@@ -62,7 +63,7 @@ const (
 func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
-		GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned, FaultEnded,
+		GuestReset, GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned, FaultEnded,
 		Unprotected, Protected,
 	}
 	for _, k := range operationKinds {

@@ -15,6 +15,15 @@ import (
 type trouble struct {
 	kind, cluster, guest string
 	epoch                uint64
+	serial               uint64 // grows if the trouble comes again in the same incarnation
+}
+
+// isAmong reports whether t, or a later trouble like it, is one of others.
+func (t trouble) isAmong(others []trouble) bool {
+	return slices.ContainsFunc(others, func(o trouble) bool {
+		o.serial = min(o.serial, t.serial)
+		return o == t
+	})
 }
 
 var endingKinds = map[api.GuestEnding]string{
@@ -31,14 +40,17 @@ func troublesOf(info *api.NodeInfo) (all []trouble, texts []string) {
 		}
 	}
 	for _, g := range info.GetGuests() {
+		if r := g.GetResets(); r.GetCount() > 0 {
+			add(trouble{history.GuestReset, g.GetCluster(), g.GetName(), g.GetEpoch(), resetSerial(r)}, resetText(r))
+		}
 		kind, ended := endingKinds[g.GetEnding()]
 		if !ended && g.GetState() == api.GuestState_GUEST_STATE_DEAD {
 			kind, ended = history.GuestExited, true
 		}
 		if ended {
-			add(trouble{kind, g.GetCluster(), g.GetName(), g.GetEpoch()}, g.GetReason())
+			add(trouble{kind, g.GetCluster(), g.GetName(), g.GetEpoch(), 0}, g.GetReason())
 		} else if g.GetMemory().GetWaiting() {
-			add(trouble{history.GuestWaiting, g.GetCluster(), g.GetName(), g.GetEpoch()}, g.GetReason())
+			add(trouble{history.GuestWaiting, g.GetCluster(), g.GetName(), g.GetEpoch(), 0}, g.GetReason())
 		}
 	}
 	for _, cluster := range info.GetIsolated() {
@@ -76,7 +88,7 @@ func (r *Registry) noteEndings(info *api.NodeInfo) {
 	r.queried[info.GetName()] = slices.DeleteFunc(slices.Clone(now), func(t trouble) bool { return t.guest == "" })
 	r.mu.Unlock()
 	for i, t := range now {
-		if t.guest != "" && !slices.Contains(recorded, t) {
+		if t.guest != "" && !t.isAmong(recorded) {
 			r.record(info, t, texts[i])
 		}
 	}
@@ -92,7 +104,7 @@ func (r *Registry) noteTroubles(info *api.NodeInfo) {
 	r.queried[info.GetName()] = slices.DeleteFunc(r.queried[info.GetName()], func(t trouble) bool { return slices.Contains(now, t) })
 	r.mu.Unlock()
 	for i, t := range now {
-		if !slices.Contains(recorded, t) {
+		if !t.isAmong(recorded) {
 			r.record(info, t, texts[i])
 		}
 		if !slices.Contains(before, t) {

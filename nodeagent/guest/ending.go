@@ -21,7 +21,7 @@ var endings = []api.GuestEnding{
 	vmm.Hung:       api.GuestEnding_GUEST_ENDING_HUNG,
 }
 
-// Watch starts a goroutine that reports if g ends by itself. The guest must be complete.
+// Watch starts a goroutine that reports if g resets, or ends by itself. The guest must be complete.
 func (h *Host) Watch(c *Cluster, g *Guest) {
 	stop, watched := make(chan struct{}), make(chan struct{})
 	g.endWatch = func() {
@@ -34,10 +34,18 @@ func (h *Host) Watch(c *Cluster, g *Guest) {
 	c.mu.Unlock()
 	go func() {
 		defer close(watched)
-		select {
-		case <-stop:
-		case <-g.Machine.Exited():
-			h.noteEnd(c, g, journal.Ending{UnixNS: time.Now().UnixNano(), Why: g.Machine.ExitReason(), Kind: endings[g.Machine.Ending()]})
+		for {
+			select {
+			case <-stop:
+				return
+			case <-g.Machine.WasReset():
+				r := g.Machine.Resets()
+				h.Log.Info("guest was reset", "cluster", c.Name, "guest", g.Spec.Name, "cause", r.LastCause, "count", r.Count)
+				h.Tell()
+			case <-g.Machine.Exited():
+				h.noteEnd(c, g, journal.Ending{UnixNS: time.Now().UnixNano(), Why: g.Machine.ExitReason(), Kind: endings[g.Machine.Ending()]})
+				return
+			}
 		}
 	}()
 }

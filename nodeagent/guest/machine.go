@@ -61,6 +61,9 @@ type Machine interface {
 	ExitReason() string
 	// Ending returns how the guest has ended. Call it only after Exited is closed.
 	Ending() vmm.Ending
+	// Resets returns the resets of the present incarnation. WasReset tells one receiver of new ones.
+	Resets() vmm.Resets
+	WasReset() <-chan struct{}
 	// Failure returns why the guest has vmm.StatusFailed, worded like ExitReason. It returns "" if
 	// the guest has another status, or will leave this one by itself.
 	Failure(ctx context.Context) (string, error)

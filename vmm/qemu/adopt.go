@@ -89,6 +89,7 @@ func adopt(ctx context.Context, name, socket, dir string) (_ *Machine, err error
 	if err := s.write(); err != nil {
 		return nil, err
 	}
+	mon.Resets().Begin(s.Config.resetsPath())
 	return newMachine(s, proc, mon), nil
 }
 

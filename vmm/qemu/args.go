@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"fermata/vmm/qemu/internal/resets"
 	"fermata/vmm/qemu/monitor"
 )
 
@@ -30,7 +31,7 @@ func (c Config) arguments() []string {
 	args := []string{
 		"-name", c.Name,
 		"-no-user-config", "-nodefaults", "-display", "none", "-vga", "none",
-		"-msg", "timestamp=on", "-trace", "enable=" + monitor.ShutdownTrace,
+		"-msg", "timestamp=on", "-trace", "enable=" + monitor.ShutdownTrace, "-trace", "enable=" + resets.Trace,
 		"-S",
 		"-accel", c.accelArgument(),
 		"-machine", c.Machine + c.machineMemory() + ",vmport=off,dump-guest-core=off",

@@ -34,6 +34,7 @@ func Launch(ctx context.Context, cfg Config) (*Machine, error) {
 	if err != nil {
 		return nil, fmt.Errorf("launch guest %s: %w", cfg.Name, err)
 	}
+	m.monitor.Resets().Begin(cfg.resetsPath())
 	return m, nil
 }
 

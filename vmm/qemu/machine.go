@@ -95,6 +95,7 @@ func Attach(ctx context.Context, s State) (*Machine, error) {
 	if s.Foreign != nil {
 		mon = monitor.Adopted(proc, s.QMPPath)
 	}
+	mon.Resets().Resume(s.Config.resetsPath())
 	m := newMachine(s, proc, mon)
 	status, err := m.Status(ctx)
 	if err == nil && status == vmm.StatusDead {
@@ -226,6 +227,7 @@ func (m *Machine) Kill(ctx context.Context) error {
 	if err := m.owner.kill(ctx, m.proc); err != nil {
 		return fmt.Errorf("kill guest %s: %w", m.Name(), err)
 	}
+	m.monitor.Resets().End()
 	if err := errors.Join(m.monitor.Close(), m.owner.remove()); err != nil {
 		return fmt.Errorf("clean up after guest %s: %w", m.Name(), err)
 	}

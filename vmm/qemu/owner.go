@@ -121,7 +121,7 @@ func (o launched) remove() error {
 	}
 	return removeFiles(o.QMPPath, o.WatchdogPath, o.Config.agentPath(), o.Config.toolPath(), o.Config.disksPath(),
 		o.Config.consoleSocketPath(), o.Config.migratedPath(), o.Config.migratedPath()+".tmp",
-		o.Config.statePath()+".tmp", o.Config.statePath())
+		o.Config.resetsPath(), o.Config.resetsPath()+".tmp", o.Config.statePath()+".tmp", o.Config.statePath())
 }
 
 // adopted is a machine that somebody else has started. Its owner may change it at any time.
@@ -178,7 +178,8 @@ func (adopted) watchdogConnection(ctx context.Context, mon *monitor.Monitor) (*o
 
 func (adopted) kill(context.Context, *process.Process) error { return vmm.ErrForeign }
 
-// remove deletes only our record and the socket of the snapshots.
+// remove deletes only our records and the socket of the snapshots.
 func (o adopted) remove() error {
-	return removeFiles(o.Config.disksPath(), o.Config.statePath()+".tmp", o.Config.statePath())
+	return removeFiles(o.Config.disksPath(), o.Config.resetsPath(), o.Config.resetsPath()+".tmp",
+		o.Config.statePath()+".tmp", o.Config.statePath())
 }

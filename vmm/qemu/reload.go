@@ -17,6 +17,7 @@ func (m *Machine) CanReloadDevices(ctx context.Context, state []byte) error {
 // On error: the machine is unusable; Kill it.
 func (m *Machine) Abandon(ctx context.Context) error {
 	return m.inTurn(ctx, "give up the state of guest", func() error {
+		m.monitor.Resets().End()
 		if err := devstate.Abandon(ctx, m.devices); err != nil {
 			return err
 		}
@@ -39,6 +40,7 @@ func (m *Machine) ReloadDevices(ctx context.Context, state []byte) error {
 			return err
 		}
 		m.reloaded = true
+		defer m.monitor.Resets().Begin(m.state.Config.resetsPath())
 		return devstate.Reload(ctx, m.devices, m.saver, state)
 	})
 }

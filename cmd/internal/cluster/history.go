@@ -43,6 +43,7 @@ The kinds of events:
   node-back           the node has registered again
   guest-exited        a guest has ended; also guest-panicked, guest-hung and
                       guest-powered-off
+  guest-reset         a guest has rebooted, or was reset
   guest-waiting       its lazy memory does not arrive
   recovery-needed     a cluster has failed, and you have to decide
   crash-loop          the coordinator has used up its attempts

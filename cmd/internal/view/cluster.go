@@ -78,6 +78,8 @@ type Guest struct {
 	Reason string  `json:"reason"` // why it has ended or is paused
 	Ended  Instant `json:"ended"`  // null if it has not ended, or if the time is unknown
 
+	Resets Resets `json:"resets,omitzero"`
+
 	DiskMissingBytes uint64  `json:"disk_missing_bytes"` // data of lazy disks that its node has not copied yet
 	LazyMemory       Arrival `json:"lazy_memory,omitzero"`
 
@@ -150,6 +152,7 @@ func ofGuest(m *api.GuestStatus) Guest {
 		Cluster:     m.GetCluster(),
 		Node:        m.GetNode(),
 		State:       guestState(m),
+		Resets:      ofResets(m.GetResets()),
 		LazyMemory:  ofArrival(m.GetMemory()),
 		MemoryBytes: m.GetMemoryBytes(),
 		VCPUs:       m.GetVcpus(),
@@ -270,7 +273,7 @@ func (c Cluster) WriteTable(w io.Writer) error {
 func writeGuests(w io.Writer, guests []Guest) error {
 	rows := render.NewRows("GUEST", "NODE", "STATE", "MEMORY", "VCPUS", "PID", "REASON")
 	for _, g := range guests {
-		rows.Add(g.Name, g.Node, g.State, render.Bytes(g.MemoryBytes), g.VCPUs, g.pid(), g.why())
+		rows.Add(g.Name, g.Node, g.State, render.Bytes(g.MemoryBytes), g.VCPUs, g.pid(), g.Resets.after(g.why()))
 	}
 	return section(w, rows)
 }

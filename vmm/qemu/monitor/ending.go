@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/vmm"
+	"fermata/vmm/qemu/internal/resets"
 	"fermata/vmm/qmp"
 )
 
@@ -43,8 +44,10 @@ func (m *Monitor) readEvents(client *qmp.Client) {
 	m.events = r
 	go func() {
 		defer close(r.done)
+		m.resets.CatchUp(m.log)
 		for event := range client.Events() {
 			m.noteEvent(event)
+			m.resets.Note(event)
 		}
 	}()
 }
@@ -143,6 +146,9 @@ func LastWords(log []byte) string {
 	const most = 3
 	var lines []string
 	for line := range strings.Lines(string(log)) {
+		if strings.Contains(line, resets.Trace) {
+			continue
+		}
 		if line = strings.TrimSpace(line); line != "" && !strings.Contains(line, ": warning: ") && !strings.Contains(line, "Expected vmdescription section") {
 			lines = append(lines, line)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/process"
+	"fermata/vmm/qemu/internal/resets"
 	"fermata/vmm/qmp"
 )
 
@@ -35,6 +36,7 @@ type Monitor struct {
 	socket string           // immutable
 	log    string           // immutable; path of the file with QEMU's own messages, empty if unknown
 	alien  bool             // immutable; somebody else may have given the socket's path to another QEMU
+	resets *resets.Tally    // immutable
 
 	dialling *semaphore.Weighted // weight 1; held to replace client
 
@@ -53,7 +55,9 @@ type Monitor struct {
 // New returns a Monitor for the QEMU process proc, whose monitor listens on socket. log is
 // the path of the file with QEMU's own messages, or empty. The caller keeps proc.
 func New(proc *process.Process, socket, log string) *Monitor {
-	return &Monitor{proc: proc, socket: socket, log: log, dialling: semaphore.NewWeighted(1), cues: new(cues)}
+	return &Monitor{
+		proc: proc, socket: socket, log: log, resets: resets.New(), dialling: semaphore.NewWeighted(1), cues: new(cues),
+	}
 }
 
 // Adopted is New for a QEMU that somebody else has started. The Monitor refuses a socket of another process.
@@ -144,6 +148,7 @@ func (m *Monitor) Detach() error {
 	m.detached = true
 	m.mu.Unlock()
 	m.closeAllCues()
+	m.resets.End()
 	return m.Close()
 }
 
@@ -220,6 +225,9 @@ func (m *Monitor) Version(ctx context.Context) (qmp.Version, error) {
 	}
 	return client.Greeting().Version, nil
 }
+
+// Resets returns the Tally that gets the events of all connections.
+func (m *Monitor) Resets() *resets.Tally { return m.resets }
 
 // PID returns QEMU's process ID.
 func (m *Monitor) PID() int { return m.proc.PID() }
