@@ -48,29 +48,41 @@ func (s *nodeServer) AttachGuest(stream attach.Stream) error {
 	default:
 		err = stream.Send(first)
 	}
-	select {
-	case <-g.Machine.Exited(): // the console or the port may have noticed that before ctx has
-		if target.GetConsole() || err != nil {
-			<-ctx.Done()
-		}
-	default:
+	if target.GetConsole() || err != nil { // the console or the port may have noticed the end before ctx has
+		err = cmp.Or(endOf(g), err)
 	}
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// whileAlive returns a context that ends with the QEMU of g. The coordinator ends calls at a rollback.
+// whileAlive returns a context that ends with the QEMU or the incarnation of g.
 func whileAlive(ctx context.Context, g *guest.Guest) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	m, name := g.Machine, g.Spec.GetName()
 	go func() {
 		select {
 		case <-ctx.Done():
-		case <-m.Exited():
-			cancel(fault.WithHint(fault.New(fault.Aborted, "guest %s has ended: %s", name, m.ExitReason()),
-				"see fermata cluster show "+g.Cluster))
+		case <-g.Machine.Exited():
+		case <-g.Over():
 		}
+		cancel(endOf(g))
 	}()
 	return ctx, cancel
+}
+
+// endOf returns why nobody can stay attached to g, or nil.
+func endOf(g *guest.Guest) error {
+	what := "was rolled back or stopped"
+	select {
+	case <-g.Machine.Exited():
+		what = "has ended: " + g.Machine.ExitReason()
+	default:
+		select {
+		case <-g.Over():
+		default:
+			return nil
+		}
+	}
+	err := fault.New(fault.Aborted, "guest %s %s", g.Spec.GetName(), what)
+	return fault.WithHint(err, "see fermata cluster show "+g.Cluster)
 }
 
 // keysOf returns the keys with which cloud-init has set up a guest.

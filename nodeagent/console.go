@@ -32,7 +32,7 @@ const (
 )
 
 // ReadConsole sends a guest's console output from the requested offset on. With Follow set it keeps
-// sending new output until ctx ends or the guest exits. Output that was trimmed is skipped; each
+// sending new output until ctx or the guest's incarnation ends. Output that was trimmed is skipped; each
 // chunk carries its own offset.
 func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
 	g, err := a.host.Find(req.GetCluster(), req.GetGuest())
@@ -66,6 +66,9 @@ func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, p
 	buf := make([]byte, maxChunk)
 	for ended, pause := false, consolePoll; ; {
 		n, at, err := readKept(f, buf, offset)
+		if g.Replaced() { // a rollback in place begins the same file anew
+			return nil
+		}
 		if n > 0 {
 			offset = at + int64(n)
 			if err := send(&api.ConsoleChunk{Data: buf[:n], Offset: uint64(at)}); err != nil {
@@ -84,6 +87,8 @@ func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, p
 			return ctx.Err()
 		case <-g.Machine.Exited():
 			ended = true // its last output is still to be read
+		case <-g.Over():
+			ended = true
 		case <-printed:
 			pause = time.Millisecond // QEMU logs output just after it has announced it
 		case <-time.After(pause):

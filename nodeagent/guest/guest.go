@@ -47,7 +47,8 @@ type Guest struct {
 	Arrived atomic.Pointer[api.MemoryArrival] // nil unless memory was restored lazily, and has arrived
 	Image   atomic.Pointer[api.GuestImage]    // the last one that was made of the machine, or restored into it
 
-	struck struck // see Marks and TakeTurn
+	struck      struck      // see Marks and TakeTurn
+	incarnation incarnation // see Over and Replaced
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

@@ -49,7 +49,9 @@ func (c *Cluster) move(g *Guest, to guestState) {
 		panic(fmt.Sprintf("guest %s of cluster %s is %s and cannot become %s", g.Spec.Name, c.Name, g.state, to))
 	}
 	g.state, g.stall = to, nil
+	g.incarnation.begin(c)
 	if to == unlisted {
+		g.incarnation.end(g.Machine)
 		delete(c.guests, g.Spec.Name)
 	} else {
 		c.guests[g.Spec.Name] = g
