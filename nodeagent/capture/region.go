@@ -37,9 +37,10 @@ type region struct {
 	unit   int64    // size of the smallest piece that can be protected by itself, in bytes; immutable
 	chunks []chunk  // the slice itself is immutable
 
-	anonymous bool  // the block is read through the process, and has no file of its own; immutable
-	private   bool  // it is anonymous only where it was written, see Block; immutable
-	relay     Relay // see Tracker; immutable
+	anonymous bool   // the block is read through the process, and has no file of its own; immutable
+	private   bool   // it is anonymous only where it was written, see Block; immutable
+	relay     Relay  // see Tracker; immutable
+	holes     *holes // nil unless the block is anonymous and has a relay; immutable
 }
 
 // chunk is the state of one chunk of a region.
@@ -146,12 +147,23 @@ func (r *region) readFor(c *Snapshot, p []byte, off int64) error {
 // of anonymous memory, the kernel maps the shared zero page (do_anonymous_page in mm/memory.c),
 // which only costs a page table.
 func (r *region) read(p []byte, off int64) error {
+	holeEnd, doubted := off, int64(-1)
 	for len(p) > 0 {
 		n, err := unix.Pread(int(r.file.Fd()), p, r.base+off)
 		if err == unix.EINTR {
 			continue
 		}
-		if err == unix.EIO && r.anonymous && r.relay != nil { // a hole; see uffd.FD.RegisterMissing
+		if err == unix.EIO && r.holes != nil && off >= holeEnd {
+			var lookErr error
+			if holeEnd, lookErr = r.holes.end(off, off+int64(len(p))); lookErr != nil {
+				return fmt.Errorf("find holes in memory %s at %d: %w", r.name, off, lookErr)
+			}
+			if off >= holeEnd && doubted != off { // the guest may just have touched the hole
+				doubted = off
+				continue
+			}
+		}
+		if err == unix.EIO && off < holeEnd {
 			n, err = min(len(p), int(pageBytes-off%pageBytes)), nil
 			clear(p[:n])
 		}

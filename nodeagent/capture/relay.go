@@ -35,10 +35,16 @@ func (b *Budget) TrackRelayed(pid int, blocks []Block, relay Relay) (*Tracker, e
 	var regions []*region
 	for _, bl := range blocks {
 		r, err := locate(pid, bl)
+		if err == nil && r.anonymous {
+			r.holes, err = openHoles(pid, r)
+		}
 		if err != nil {
 			err = errors.Join(fmt.Errorf("memory %s: %w", bl.Name, err), relay.Close())
 			for _, bl := range blocks {
 				err = errors.Join(err, bl.File.Close())
+			}
+			for _, r := range regions {
+				err = errors.Join(err, r.holes.close())
 			}
 			return nil, err
 		}

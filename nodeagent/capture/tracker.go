@@ -451,7 +451,7 @@ func (t *Tracker) Close() (err error) {
 		t.fail(errors.New("tracking was ended"))
 		err = errors.Join(<-t.served, t.Disarm())
 		for _, r := range t.regions {
-			err = errors.Join(err, r.file.Close())
+			err = errors.Join(err, r.file.Close(), r.holes.close())
 		}
 	})
 	return err
