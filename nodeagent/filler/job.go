@@ -19,6 +19,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/pager"
+	"fermata/protocol/fault"
 	"fermata/vmm/process"
 	"fermata/vmm/qemu"
 )
@@ -92,8 +93,25 @@ func readJob(dir string) (j Job, err error) {
 // submitted returns the directories of all jobs for the disks of a guest, even if it has ended.
 func submitted(guestDir string) ([]string, error) { return submittedAs(guestDir, jobPrefix) }
 
+// errStateAway means that nobody can tell which jobs there are. The agent creates that directory when it starts.
+var errStateAway = errors.New("the directory of the guests is not there; is the agent's state_dir mounted?")
+
+// ofGuestsDir translates an error of opening the directory of all guests.
+func ofGuestsDir(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return fault.Wrap(fault.Unavailable, errStateAway, "%v", err)
+	}
+	return err
+}
+
 func submittedAs(guestDir, prefix string) (dirs []string, err error) {
-	entries, err := os.ReadDir(guestDir)
+	guests, err := os.OpenRoot(filepath.Dir(guestDir)) // what is missing below it is not merely unmounted
+	if err != nil {
+		return nil, ofGuestsDir(err)
+	}
+	defer guests.Close()
+	name := filepath.Base(guestDir)
+	entries, err := fs.ReadDir(guests.FS(), name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -102,7 +120,7 @@ func submittedAs(guestDir, prefix string) (dirs []string, err error) {
 			continue
 		}
 		dir := filepath.Join(guestDir, e.Name())
-		if _, err := os.Stat(filepath.Join(dir, jobName)); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := guests.Stat(filepath.Join(name, e.Name(), jobName)); !errors.Is(err, fs.ErrNotExist) {
 			dirs = append(dirs, dir)
 		}
 	}
@@ -134,8 +152,8 @@ func hasEnded(guestDir string) bool {
 // allJobs returns the directories of the jobs of all guests below dir.
 func allJobs(dir string) (dirs []string, err error) {
 	guests, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
+	if err != nil {
+		return nil, ofGuestsDir(err)
 	}
 	for _, g := range guests {
 		if !g.IsDir() {

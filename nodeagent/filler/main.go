@@ -17,10 +17,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
-	"fermata/imageio/basefile"
 	"fermata/imageio/damage"
 	"fermata/nodeagent/lazyfile"
-	"fermata/protocol/text"
 	"fermata/vmm/qmp"
 )
 
@@ -75,6 +73,8 @@ func Main(ctx context.Context, guestsDir string) error {
 	}
 	for {
 		switch reports, err := s.serveOnce(ctx, l); {
+		case errors.Is(err, errStateAway): // it may never return; if it does, the agent starts another process
+			return err
 		case err != nil: // guests depend on this process, so it does not give up
 			s.log.Error("cannot look for new jobs", "error", err)
 			time.Sleep(scanEvery)
@@ -156,22 +156,4 @@ func (s *server) scan(ctx context.Context) (map[string]Report, error) {
 		}
 	}
 	return reports, nil
-}
-
-// explain describes the problem of a job, with the way out.
-func explain(err error) string {
-	advice := "check the repository's file system"
-	switch {
-	case err == nil:
-		return ""
-	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
-		advice = "free some space below the agent's state_dir"
-	case errors.Is(err, damage.ErrCorrupt):
-		advice = "repair the repository, or roll back to another checkpoint"
-	case errors.Is(err, basefile.ErrUnusable):
-		advice = "put that file back"
-	case errors.Is(err, lazyfile.ErrBroken):
-		advice = "roll back to a checkpoint"
-	}
-	return text.OneLine(err) + "; " + advice
 }

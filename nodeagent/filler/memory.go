@@ -74,12 +74,12 @@ func (s *server) scanMemory(ctx context.Context, dirs []string, reports map[stri
 				err = s.beginMemory(ctx, dir, job)
 			}
 			if err != nil {
-				reports[dir] = Report{Problem: explain(err), Memory: pager.Progress{Waiting: true}}
+				reports[dir] = Report{Problem: explainMemory(err), Memory: pager.Progress{Waiting: true}}
 				continue
 			}
 		}
 		progress, problem := s.arrivals[dir].Status()
-		reports[dir] = Report{Served: true, Complete: progress.Complete, Problem: explain(problem), Memory: progress}
+		reports[dir] = Report{Served: true, Complete: progress.Complete, Problem: explainMemory(problem), Memory: progress}
 	}
 }
 
