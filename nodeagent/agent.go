@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"fermata/imageio/basefile"
+	"fermata/nodeagent/admission"
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/dataplane"
@@ -66,6 +67,7 @@ type Agent struct {
 	health   health
 
 	revocations revocations
+	roster      admission.Roster
 
 	typists sync.Map // its keys are the guests to whose console somebody is attached
 

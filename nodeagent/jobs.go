@@ -19,7 +19,7 @@ func (a *Agent) watchJobs(ctx context.Context) {
 	var known []*api.Job
 	var said string
 	_ = wait.Until(ctx, jobPoll, func() (bool, error) {
-		if now := a.cfg.Jobs.Attempts(); !slices.EqualFunc(now, known, (*api.Job).Is) {
+		if now := a.roster.Attempts(a.cfg.Jobs); !slices.EqualFunc(now, known, (*api.Job).Is) {
 			known = now
 			a.tell()
 		}

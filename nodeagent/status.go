@@ -32,7 +32,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Kvm: canKVM(), Version: a.cfg.Version, Incarnation: a.incarnation,
 		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU, a.processors),
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
-		Jobs: a.cfg.Jobs.Attempts(), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),
+		Jobs: a.roster.Attempts(a.cfg.Jobs), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),
 	}
 	info.NumaNodes, info.HugePageBytes = a.numaNodes, a.keeper.HugePageBytes()
 	if id := a.cfg.Identity; id != nil {

@@ -91,7 +91,10 @@ func (j Job) Attempt() (attempt *api.Job, pid int, err error) {
 		return nil, 0, err
 	}
 	// A lock can outlive its process ID, and the user could pass the file to somebody else.
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", held.Pid)) // without the process, there is no anchor
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", held.Pid))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // without it, there is no anchor
+		return nil, 0, err
+	}
 	if !strings.Contains(string(status), fmt.Sprintf("\nUid:\t%d\t", j.UID)) {
 		return nil, 0, nil
 	}
@@ -99,14 +102,7 @@ func (j Job) Attempt() (attempt *api.Job, pid int, err error) {
 }
 
 // Attempts returns the attempts that have an anchor on this node.
-func (d Dir) Attempts() (all []*api.Job) {
-	for _, j := range d.All() {
-		if attempt, _, _ := j.Attempt(); attempt != nil { // Anchored reports errors
-			all = append(all, attempt)
-		}
-	}
-	return all
-}
+func (d Dir) Attempts() []*api.Job { return new(Roster).Attempts(d) }
 
 // Anchored returns the job of an attempt, and the process ID of its anchor.
 //

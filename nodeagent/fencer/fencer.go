@@ -144,12 +144,15 @@ func (f *Fencer) Fenced(cluster string) bool {
 	})
 }
 
-// Needed reports whether any guest of the orders still exists.
+// Needed reports whether any guest of the orders may still exist.
 func (f *Fencer) Needed() bool {
 	for _, o := range f.Orders() {
 		for _, g := range o.Guests {
-			if p, err := g.Open(); err == nil {
+			p, err := g.Open()
+			if err == nil {
 				_ = p.Release() // it was only watched
+			}
+			if !errors.Is(err, vmm.ErrGone) {
 				return true
 			}
 		}

@@ -2,8 +2,10 @@ package hostfile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 
 	"fermata/protocol/api"
@@ -90,6 +92,9 @@ func WidenOverlay(d qemu.Disk) error {
 // is not trusted.
 func CheckOverlay(f io.ReaderAt, spec *api.DiskSpec) error {
 	h, err := readHeader(f)
+	if _, unread := errors.AsType[*os.PathError](err); unread {
+		return err
+	}
 	if err != nil {
 		return fault.Wrap(fault.Corrupt, err, "overlay in the checkpoint")
 	}

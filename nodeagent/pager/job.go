@@ -24,6 +24,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/vmm"
 	"fermata/vmm/process"
 	"fermata/vmm/uffd"
 )
@@ -142,8 +143,12 @@ func (m *memory) borrow(dir string) error {
 	if err != nil {
 		return err
 	}
-	if now, err := process.Identify(t.Process.PID); err != nil || now != t.Process {
-		return errors.Join(uffd.ErrGone, fd.Close())
+	now, err := process.Identify(t.Process.PID)
+	if errors.Is(err, vmm.ErrGone) || err == nil && now != t.Process {
+		err = uffd.ErrGone
+	}
+	if err != nil {
+		return errors.Join(err, fd.Close())
 	}
 	for i, addr := range t.Addrs {
 		m.blocks[i].addr = addr

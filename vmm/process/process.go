@@ -46,13 +46,22 @@ type ID struct {
 func Identify(pid int) (ID, error) {
 	stat, err := readStat(pid)
 	if err != nil {
-		return ID{}, fmt.Errorf("process %d: %w: %w", pid, vmm.ErrGone, err)
+		return ID{}, lookFailed(pid, err)
 	}
 	boot, err := bootID()
 	if err != nil {
 		return ID{}, err
 	}
 	return ID{PID: pid, Started: stat.started, BootID: boot}, nil
+}
+
+// lookFailed adds vmm.ErrGone to an error of /proc or pidfd_open(2) if that says that no process has the PID. EINVAL
+// means that a thread has it, or that it is none. Other errors, such as EMFILE, say nothing about the process.
+func lookFailed(pid int, err error) error {
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("process %d: %w: %w", pid, vmm.ErrGone, err)
+	}
+	return fmt.Errorf("process %d: %w", pid, err)
 }
 
 // Open begins to watch the process. The error wraps vmm.ErrGone if the process has ended.
@@ -66,17 +75,17 @@ func (id ID) Open() (*Process, error) {
 	}
 	pidfd, err := unix.PidfdOpen(id.PID, unix.PIDFD_NONBLOCK)
 	if err != nil {
-		return nil, fmt.Errorf("process %d: %w: %w", id.PID, vmm.ErrGone, err)
+		return nil, lookFailed(id.PID, err)
 	}
 	// Compare start times only now that the pidfd is open: a match then proves that the pidfd
 	// refers to the recorded process.
 	now, err := readStat(id.PID)
 	if err == nil && (now.started != id.Started || now.zombie) {
-		err = errors.New("it has ended, or another process has its PID")
+		err = fmt.Errorf("%w: it has ended, or another process has its PID", vmm.ErrGone)
 	}
 	if err != nil {
 		unix.Close(pidfd)
-		return nil, fmt.Errorf("process %d: %w: %w", id.PID, vmm.ErrGone, err)
+		return nil, lookFailed(id.PID, err)
 	}
 	return watch(id.PID, pidfd)
 }

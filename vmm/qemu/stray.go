@@ -18,13 +18,13 @@ import (
 // before it has written the record. No launch may be in progress below memoryDir, and all
 // guests there must be meant.
 func EndStrays(ctx context.Context, memoryDir string) (ended int, err error) {
-	dirs, err := filepath.Glob("/proc/[0-9]*")
+	dirs, err := os.ReadDir("/proc")
 	if err != nil {
 		return 0, err
 	}
 	var errs []error
 	for _, dir := range dirs {
-		pid, err := strconv.Atoi(filepath.Base(dir))
+		pid, err := strconv.Atoi(dir.Name())
 		if err != nil {
 			continue
 		}
