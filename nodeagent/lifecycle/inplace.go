@@ -272,12 +272,7 @@ func (k *Keeper) setAside(ctx context.Context, c *guest.Cluster, g *guest.Guest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)
 	defer cancel()
-	if g.Held() { // by a fault; its QEMU has read such a frame
-		if err := g.Machine.Continue(ctx); err != nil {
-			return err
-		}
-	}
-	return g.Machine.Stop(ctx)
+	return g.Machine.Abandon(ctx)
 }
 
 // discard destroys a kept guest that no new one has taken over.
