@@ -21,7 +21,8 @@ certificate: /etc/fermata/node1.crt # fermata certs issue --role agent --name no
 key: /etc/fermata/node1.key
 ca: /etc/fermata/ca.crt
 
-memory_mib: 65536 # memory for all guests together; default: 80 % of the available memory
+# memory_mib, agent_mib and a tier in memory must fit into the machine together; see docs/memory.md.
+memory_mib: 65536 # for all guests, and the files that branches share; default: 80 % of what the tier leaves
 # The kind of memory that guests get: shared (files in memory_dir) or anonymous. Default: auto, which is
 # shared unless the kernel can capture only anonymous memory live, as on RHEL 9.
 # guest_memory: anonymous
@@ -41,8 +42,10 @@ console_mib: 64   # console output to keep for each guest; older output is dropp
 # a guest or a checkpoint waits for. Default: no limit.
 # lazy_mib_per_s: 200
 # Where the node keeps transient checkpoints, its own and those of its partners. See docs/tiers.md.
+# Give it a tmpfs of its own, with this line in /etc/fstab:
+#   tmpfs /var/lib/fermata-tier tmpfs size=17G,mode=700,X-mount.mkdir 0 0
 # tier:
-#   dir: /dev/shm/fermata-tier
+#   dir: /var/lib/fermata-tier
 #   size_mib: 16384
 #   failure_group: rack1
 drain_budget: 2s  # how long to wait before a pause until the guest has received its frames

@@ -28,6 +28,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/injector"
+	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/lifecycle"
@@ -123,9 +124,12 @@ type parts struct {
 
 // assemble builds the agent's components, from the lowest layer up.
 func (a *Agent) assemble(p parts) {
+	anonymous := a.cfg.GuestMemory.Anonymous(p.qemu, a.cfg.MemoryDir)
+	memory := ram.NewAccount(a.cfg.MemoryBytes, ram.FindDirs(a.cfg.MemoryDir, a.cfg.Tier.Dir, anonymous),
+		func() int64 { return int64(a.tier.Status().GetUsedBytes()) })
 	a.host = guest.NewHost(guest.Config{
 		Node: a.cfg.Name, StateDir: a.cfg.StateDir, MemoryDir: a.cfg.MemoryDir, MemoryBytes: a.cfg.MemoryBytes,
-		Journal: p.journal, Log: a.log, Tell: a.tell,
+		Memory: memory, Journal: p.journal, Log: a.log, Tell: a.tell,
 	})
 	a.wire = &wire.Wire{
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
@@ -148,7 +152,7 @@ func (a *Agent) assemble(p parts) {
 	a.lazy = lazydisk.New(lazydisk.Config{Host: a.host, Storage: a.storage, BytesPerSecond: a.cfg.LazyBytesPerSecond})
 	a.tier = tier.Open(tier.Config{
 		Settings: a.cfg.Tier, Node: a.cfg.Name, StateDir: a.cfg.StateDir, Identity: a.cfg.Identity,
-		Storage: a.storage, Pacer: background, Reading: a.reading, Log: a.log,
+		Storage: a.storage, Pacer: background, Reading: a.reading, Room: memory.TierRoom, Log: a.log,
 	})
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Tier: a.tier, Images: images, Watchdog: p.watchdog,
@@ -163,7 +167,7 @@ func (a *Agent) assemble(p parts) {
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
 		Bases: basecache.New(filepath.Join(a.cfg.StateDir, "images"), a.host.GuestsDir(), a.log), Lazy: a.lazy,
 		Binary: a.cfg.QEMU, QEMU: p.qemu, Jail: p.jail, Jobs: a.cfg.Jobs, JobBridges: a.cfg.JobBridges,
-		AnonymousRAM: a.cfg.GuestMemory.Anonymous(p.qemu, a.cfg.MemoryDir), Faults: a.faults,
+		AnonymousRAM: anonymous, Faults: a.faults,
 	})
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -61,9 +60,9 @@ type Config struct {
 	// trusted. All agents need the same setting.
 	FabricPlaintext bool
 
-	MemoryBytes int64 // memory for all guests together. Default: 80 % of what is available at start
+	MemoryBytes int64 // for guests and the files that branches share. Default: 80 % of what the tier leaves
 	// AgentBytes is the memory for copies, frames and the index of stored pages; see memory.go.
-	// Default: 75 % of what MemoryBytes leaves, or one and a half times CaptureBytes.
+	// Default: 75 % of what MemoryBytes and the tier leave, or one and a half times CaptureBytes.
 	AgentBytes   int64
 	CaptureBytes int64 // part of AgentBytes for copies and pre-images of guests' memory. Default: two thirds
 
@@ -154,18 +153,9 @@ func (c *Config) applyDefaults() error {
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
 	}
-	var left int64
-	if c.MemoryBytes == 0 || c.AgentBytes == 0 && c.CaptureBytes == 0 {
-		available, err := memoryAvailable()
-		if err != nil {
-			return err
-		}
-		if c.MemoryBytes == 0 {
-			c.MemoryBytes = available / 10 * 8
-		}
-		left = max(available-c.MemoryBytes, 0)
+	if _, err := c.divideMemory(); err != nil {
+		return err
 	}
-	c.shareMemory(left)
 	c.Repository.IndexBytes = c.indexBytes()
 	return nil
 }
@@ -270,19 +260,4 @@ func (c *Config) Validate() error {
 func exampleAddress(node, listen string) string {
 	_, port, _ := net.SplitHostPort(listen) // checked before
 	return net.JoinHostPort(node, port)
-}
-
-// memoryAvailable returns MemAvailable from /proc/meminfo (proc_meminfo(5)), in bytes.
-func memoryAvailable() (int64, error) {
-	b, err := os.ReadFile("/proc/meminfo")
-	if err != nil {
-		return 0, fmt.Errorf("read memory size: %w", err)
-	}
-	for line := range strings.Lines(string(b)) {
-		var kib int64
-		if n, _ := fmt.Sscanf(line, "MemAvailable: %d kB", &kib); n == 1 {
-			return kib << 10, nil
-		}
-	}
-	return 0, errors.New("read memory size: no MemAvailable in /proc/meminfo")
 }

@@ -1,6 +1,12 @@
 package nodeagent
 
-import "fmt"
+import (
+	"fmt"
+
+	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/ram"
+	"fermata/vmm/qemu"
+)
 
 // AgentBytes bounds the memory that an agent needs in addition to its guests' memory. It is divided
 // like this:
@@ -19,6 +25,31 @@ import "fmt"
 // minShare is the smallest share of frames and index, in bytes. With less, checkpoints would store
 // pages that are stored already, and guests would wait for each other's frames.
 const minShare = 32 << 20
+
+// divideMemory applies the defaults of all sizes of memory, and returns what it has divided.
+func (c *Config) divideMemory() (ram.Node, error) {
+	dirs := ram.FindDirs(c.MemoryDir, c.Tier.Dir, c.GuestMemory == qemu.MemoryAnonymous)
+	node, err := ram.Measure(dirs, guest.NewHost(guest.Config{StateDir: c.StateDir}).GuestsDir(), c.Tier.Bytes)
+	if err != nil {
+		return node, err
+	}
+	if c.MemoryBytes == 0 {
+		c.MemoryBytes = node.ForGuests()
+	}
+	c.shareMemory(node.Beside(c.MemoryBytes))
+	return node, nil
+}
+
+// Overdrafts returns why this machine cannot give guests, agent and tier the memory of c at once. An agent starts all
+// the same.
+func (c *Config) Overdrafts() []error {
+	sized := *c
+	node, err := sized.divideMemory()
+	if err != nil {
+		return []error{err}
+	}
+	return node.Overdrafts(sized.MemoryBytes, sized.AgentBytes)
+}
 
 // shareMemory applies the defaults of AgentBytes and CaptureBytes. left is the memory that is
 // available in addition to the guests' memory, in bytes.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/round"
 	"fermata/protocol/timeline"
@@ -25,6 +26,7 @@ type Cluster struct {
 	Call timeline.Latest // span of the coordinator's latest call in a round
 
 	journal *journal.Journal    // immutable
+	memory  *ram.Account        // immutable
 	turn    *semaphore.Weighted // of weight 1; serialises create, release and destroy, see TakeTurn
 
 	mu     sync.Mutex
@@ -53,7 +55,7 @@ type Rounds interface {
 func (h *Host) newCluster(rec journal.Cluster) *Cluster {
 	return &Cluster{
 		Name: rec.Name, journal: h.Journal, turn: semaphore.NewWeighted(1), rec: rec,
-		guests: map[string]*Guest{}, state: idle,
+		guests: map[string]*Guest{}, state: idle, memory: h.Memory,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -18,10 +19,11 @@ import (
 
 // Config configures a Host.
 type Config struct {
-	Node        string // name of the node
-	StateDir    string // parent of the guests' runtime directories
-	MemoryDir   string // parent of the directories with the guests' memory files
-	MemoryBytes int64  // memory for all guests together
+	Node        string       // name of the node
+	StateDir    string       // parent of the guests' runtime directories
+	MemoryDir   string       // parent of the directories with the guests' memory files
+	MemoryBytes int64        // memory for all guests together
+	Memory      *ram.Account // default: one of MemoryBytes, for a node without a tier
 	Journal     *journal.Journal
 	Log         hclog.Logger
 	Tell        func() // makes the node report a change to its coordinator at once; must not block
@@ -38,7 +40,12 @@ type Host struct {
 }
 
 // NewHost returns a Host without guests.
-func NewHost(cfg Config) *Host { return &Host{Config: cfg, clusters: map[string]*Cluster{}} }
+func NewHost(cfg Config) *Host {
+	if cfg.Memory == nil {
+		cfg.Memory = ram.NewAccount(cfg.MemoryBytes, ram.Dirs{Memory: cfg.MemoryDir}, nil)
+	}
+	return &Host{Config: cfg, clusters: map[string]*Cluster{}}
+}
 
 // Load adds the clusters of an earlier agent, without their guests.
 func (h *Host) Load(clusters map[string]journal.Cluster) {
@@ -86,13 +93,7 @@ func (h *Host) Processes() (pids []int) {
 }
 
 // MemoryFree returns how much memory is left for new guests, in bytes. It may be negative.
-func (h *Host) MemoryFree() int64 {
-	free := h.MemoryBytes
-	for _, c := range h.Clusters() {
-		free -= c.Memory()
-	}
-	return free
-}
+func (h *Host) MemoryFree() int64 { return h.Memory.Free() }
 
 // GuestsDir returns the parent of the guests' runtime directories.
 func (h *Host) GuestsDir() string { return filepath.Join(h.StateDir, "guests") }

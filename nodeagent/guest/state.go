@@ -50,12 +50,18 @@ func (c *Cluster) move(g *Guest, to guestState) {
 	}
 	g.state, g.stall = to, nil
 	g.incarnation.begin(c)
+	var more int64
+	if listed := c.guests[g.Spec.Name]; listed != nil {
+		more -= int64(listed.Spec.MemoryBytes)
+	}
 	if to == unlisted {
 		g.incarnation.end(g.Machine)
 		delete(c.guests, g.Spec.Name)
 	} else {
 		c.guests[g.Spec.Name] = g
+		more += int64(g.Spec.MemoryBytes)
 	}
+	c.memory.AddGuest(more)
 }
 
 // isComplete reports whether the guest has a Machine that everybody may use.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -26,7 +27,7 @@ import (
 // their trailers.
 const manyPacks = 1024
 
-// Config holds what a Store needs. All fields but Identity and Settings are required.
+// Config holds what a Store needs. All fields but Identity, Settings and Room are required.
 type Config struct {
 	Settings
 	Node     string
@@ -36,7 +37,9 @@ type Config struct {
 	Pacer    *pacer.Pacer
 	// Reading returns the epoch of a cluster's incarnation if its guests still fetch memory or disks, and otherwise 0.
 	Reading func(cluster string) uint64
-	Log     hclog.Logger
+	// Room returns how large the tier may become before it takes memory that guests need. It must not block.
+	Room func() int64
+	Log  hclog.Logger
 }
 
 // Directory returns where a node with these settings and this state directory keeps transient packs.
@@ -188,21 +191,32 @@ func (s *Store) remove(name string) {
 }
 
 // reserve counts bytes that are about to be written, or gives them back. With limited, it refuses those that do not
-// fit.
+// fit. It always refuses those for which guests leave no room.
 func (s *Store) reserve(bytes int64, limited bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if limited && bytes > 0 && s.used+bytes > s.cfg.Bytes {
 		return fault.New(fault.NoSpace, "the tier of node %s is full (%d MiB)", s.cfg.Node, s.cfg.Bytes>>20)
 	}
+	if room := s.room(); bytes > 0 && s.used+bytes > room {
+		return fault.WithHint(fault.New(fault.NoSpace, "the tier of node %s is full: guests leave it %d MiB of their tmpfs",
+			s.cfg.Node, room>>20), "give tier.dir a tmpfs of its own")
+	}
 	s.used += bytes
 	return nil
+}
+
+func (s *Store) room() int64 {
+	if s.cfg.Room == nil {
+		return math.MaxInt64
+	}
+	return s.cfg.Room()
 }
 
 func (s *Store) crowded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.used > s.cfg.Bytes/2
+	return s.used > min(s.cfg.Bytes, s.room())/2
 }
 
 func (s *Store) has(id pack.ID) bool {

@@ -125,7 +125,7 @@ when the node has neither an agent nor a guest.`,
 			if err != nil {
 				return fault.Wrap(fault.Invalid, err, "%s", file)
 			}
-			if err := beyondMachine(f); err != nil {
+			if err := cmp.Or(beyondMachine(f), errors.Join(cfg.Overdrafts()...)); err != nil {
 				logger.Warn("the configuration offers more memory than there is", "problem", err)
 			}
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()

@@ -53,7 +53,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.monitoring(ctx, identity.RoleAgent, f.Metrics, f.Traces, f.Plaintext)
 	c.coordinators(ctx, f, id)
 	c.agentDirectories(f)
-	c.memory(f)
+	c.memory(f, cfg.Overdrafts())
 	c.tier(f)
 	c.qemu(ctx, f)
 	c.bridges(f.Bridges)
@@ -164,7 +164,7 @@ func (c *checks) agentDirectories(f config.Agent) {
 	c.add("directories", f.StateDir, problems...)
 }
 
-func (c *checks) memory(f config.Agent) {
+func (c *checks) memory(f config.Agent, overdrafts []error) {
 	if f.MemoryDir == "" {
 		return // the check of the settings says so
 	}
@@ -181,22 +181,23 @@ func (c *checks) memory(f config.Agent) {
 	case size > 0:
 		found += " holds " + render.Bytes(size)
 	}
+	if problems[1] == nil {
+		for _, err := range overdrafts {
+			problems = append(problems, warning{err})
+		}
+	}
 	c.add("memory", found, problems...)
 }
 
-// beyondMachine returns a problem if the configuration offers more memory than the machine has.
+// beyondMachine returns a problem if the configuration offers guests more memory than the machine has.
 func beyondMachine(f config.Agent) error {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {
 		return warning{fmt.Errorf("read the size of memory: %w", err)}
 	}
 	const remedy = "lower it or leave it out, or else the kernel may kill guests"
-	switch total := int64(info.Totalram * uint64(info.Unit) >> 20); {
-	case f.MemoryMiB > total:
+	if total := int64(info.Totalram * uint64(info.Unit) >> 20); f.MemoryMiB > total {
 		return problem(remedy, "memory_mib is %d, but this machine has %d MiB", f.MemoryMiB, total)
-	case f.MemoryMiB+max(f.AgentMiB, f.CaptureMiB) > total:
-		return warning{problem(remedy, "the memory for guests and the agent adds up to %d MiB, but this machine has %d MiB",
-			f.MemoryMiB+max(f.AgentMiB, f.CaptureMiB), total)}
 	}
 	return nil
 }

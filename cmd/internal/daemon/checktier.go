@@ -31,15 +31,7 @@ func (c *checks) tier(f config.Agent) {
 		problems = append(problems, problem("lower tier.size_mib",
 			"tier.size_mib is %d, but the file system of %s holds only %d MiB", t.SizeMiB, t.Dir, size))
 	}
-	var machine unix.Sysinfo_t
-	switch {
-	case st.Type == unix.TMPFS_MAGIC && unix.Sysinfo(&machine) == nil:
-		total := int64(machine.Totalram * uint64(machine.Unit) >> 20)
-		if sum := cmp.Or(f.MemoryMiB, total/10*8) + max(f.AgentMiB, f.CaptureMiB) + t.SizeMiB; sum > total {
-			problems = append(problems, warning{problem("lower memory_mib, or else the kernel may kill guests",
-				"guests, agent and tier may take %d MiB, but this machine has %d MiB", sum, total)})
-		}
-	case sameFileSystem(t.Dir, f.Repository.Dir):
+	if st.Type != unix.TMPFS_MAGIC && sameFileSystem(t.Dir, f.Repository.Dir) {
 		problems = append(problems, warning{problem("use tmpfs, DAX or a local disk",
 			"%s is on the file system of the repository, and would hang with it", t.Dir)})
 	}

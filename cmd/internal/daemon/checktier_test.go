@@ -58,3 +58,19 @@ func TestCheckAgent_Tier(t *testing.T) {
 		t.Error("the check has created the directory")
 	}
 }
+
+func TestCheckAgent_AddsUpGuestsAndTier(t *testing.T) {
+	st := fileSystemOf("/dev/shm")
+	most := int64(st.Blocks) * st.Bsize >> 20 / 3 * 2
+	for memory, shared := range map[int64]bool{most: true, 0: false} { // the default leaves room
+		path := filepath.Join(t.TempDir(), "agent.yaml")
+		settings := fmt.Appendf(nil, "{name: n1, plaintext: true, qemu: /none, memory_dir: /dev/shm/absent/memory, "+
+			"memory_mib: %d, tier: {dir: /dev/shm/absent/tier, size_mib: %d}}", memory, most)
+		if err := os.WriteFile(path, settings, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if said := fmt.Sprint(CheckAgent(t.Context(), path)); strings.Contains(said, "share a tmpfs") != shared {
+			t.Errorf("memory_mib %d: %s", memory, said)
+		}
+	}
+}
