@@ -63,8 +63,9 @@ const (
 	noKVM           = 1 << 20
 )
 
-// drawbacks returns the nodes that suit a guest less than the best of them does.
-func drawbacks(g spec.Guest, nodes []*api.NodeInfo) map[string]drawback {
+// drawbacks returns the nodes that suit a guest less than the best of them does. tiered says that its cluster takes
+// transient checkpoints.
+func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool) map[string]drawback {
 	all, unlisted, anyListed := map[string]drawback{}, []string(nil), false
 	for _, n := range nodes {
 		p := n.Processor(accelOn(g, n))
@@ -81,6 +82,9 @@ func drawbacks(g spec.Guest, nodes []*api.NodeInfo) map[string]drawback {
 			fallthrough
 		case len(missing) > 0:
 			d = drawback{len(missing), "lacks the CPU features " + strings.Join(missing, ", ")}
+		}
+		if tiered && d.weight == 0 && n.GetTier().GetProblem() != "" {
+			d = drawback{1, "cannot use its tier"}
 		}
 		all[n.GetName()] = d
 	}
@@ -108,7 +112,7 @@ func secondChoices(s *spec.Spec, nodes []*api.NodeInfo, on map[string]string) ma
 		}
 		kind := [2]string{g.Accel, g.CPU}
 		if byKind[kind] == nil {
-			byKind[kind] = drawbacks(g, nodes)
+			byKind[kind] = drawbacks(g, nodes, s.Policies.Checkpoint.Transient != spec.Never)
 		}
 		if len(byKind[kind]) > 0 {
 			byGuest[g.Name] = byKind[kind]

@@ -21,6 +21,8 @@ type Wishes struct {
 	On    map[string]string // node for each guest
 	Nodes []string          // the only nodes to use; empty: all
 	Job   *api.Job          // in which the guests run, so that only its nodes are used; nil: none
+
+	Without []string // nodes that get no guests, whatever else is wished
 }
 
 // AsPinned returns the wish that pinned guests stay where they are. An operator may have placed them on
@@ -52,7 +54,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 	var nodes []placement.Node
 	var cordoned []string
 	for _, v := range seen.Usable() {
-		if w.Job != nil && !v.Info.Hosts(w.Job) {
+		if w.Job != nil && !v.Info.Hosts(w.Job) || slices.Contains(w.Without, v.Info.GetName()) {
 			continue
 		}
 		if v.Info.GetCordon() != "" {

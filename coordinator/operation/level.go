@@ -9,10 +9,7 @@ import (
 
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
-	"fermata/coordinator/tiers"
 	"fermata/imageio/manifest"
-	"fermata/imageio/repository"
-	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/outside"
 	"fermata/protocol/tier"
@@ -60,61 +57,6 @@ func (r *Runner) doomed(c store.Cluster) uint64 {
 		return 0
 	}
 	return c.Lineage.Origin
-}
-
-// inspectTransient is inspect for a transient checkpoint. The nodes of the plan fetch their parts.
-//
-// On error: the class is corrupt if another checkpoint should be tried.
-func (r *restart) inspectTransient(ctx context.Context, from manifest.Round, k tier.Checkpoint) (*source, error) {
-	lost := func(err error) error {
-		if ctx.Err() != nil {
-			return err
-		}
-		return fault.Wrap(fault.Corrupt, err, "transient checkpoint %s", from)
-	}
-	base, err := r.readManifest(ctx, manifest.Round{Cluster: from.Cluster, Epoch: k.Base})
-	if errors.Is(err, repository.ErrNotFound) {
-		return nil, lost(err)
-	} else if err != nil {
-		return nil, err
-	}
-	found, err := r.findParts(ctx, k)
-	if err != nil {
-		return nil, lost(err)
-	}
-	m, err := found.Manifest()
-	if err != nil {
-		return nil, err
-	}
-	src, err := r.planFor(ctx, from, m)
-	if err != nil {
-		return nil, err
-	}
-	if err := found.Stage(ctx, src.Parts, base, r.up.Progress); err != nil {
-		return nil, lost(err)
-	}
-	src.Base = k.Base
-	return src, nil
-}
-
-// findParts asks the nodes that have answered the restart, and those holders that it has not asked.
-func (r *restart) findParts(ctx context.Context, k tier.Checkpoint) (*tiers.Found, error) {
-	c, err := r.Store.Cluster(ctx, r.cluster)
-	if err != nil {
-		return nil, err
-	}
-	unseen := slices.DeleteFunc(c.Holders(), func(name string) bool { return r.up.Seen.Find(name) != nil })
-	ask, err := r.Store.NodesNamed(ctx, unseen)
-	if err != nil {
-		return nil, err
-	}
-	ask = slices.DeleteFunc(ask, func(n *api.NodeInfo) bool { return !n.GetAlive() })
-	for _, v := range r.up.Seen {
-		if v.Answered && (v.Info.GetTier().GetNewest()[r.cluster] > 0 || slices.Contains(c.Holders(), v.Info.GetName())) {
-			ask = append(ask, v.Info)
-		}
-	}
-	return r.Tiers.Find(ctx, c, k, ask)
 }
 
 // lostWork returns for how long the guests have run beyond a checkpoint, at most. They may have begun from it. An

@@ -11,6 +11,7 @@ import (
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -96,7 +97,11 @@ func (s *search) skip(ctx context.Context, c manifest.Round, err error) bool {
 	if _, transient := s.transient[c.Epoch]; !transient {
 		s.suspects = append(s.suspects, c)
 	}
-	s.up.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: c.Cluster, Text: finding})
+	state := "gone" // with its nodes, as transient checkpoints may be
+	if !errors.Is(err, tiers.ErrGone) {
+		state = "damaged"
+		s.up.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: c.Cluster, Text: finding})
+	}
 	if s.named != 0 || ctx.Err() != nil {
 		return false
 	}
@@ -104,7 +109,7 @@ func (s *search) skip(ctx context.Context, c manifest.Round, err error) bool {
 	s.up.Logger.Warn("checkpoint is damaged, trying the one before it",
 		"cluster", c.Cluster, "epoch", c.Epoch, "error", err)
 	s.up.Progress(&api.Event{
-		Step: string(s.up.Kind), Text: fmt.Sprintf("%s is damaged, trying the one before it: %s", c, text.OneLine(err)),
+		Step: string(s.up.Kind), Text: fmt.Sprintf("%s is %s, trying the one before it: %s", c, state, text.OneLine(err)),
 	})
 	return true
 }

@@ -49,7 +49,8 @@ func (r *restart) readManifest(ctx context.Context, from manifest.Round) (*manif
 	return read(ctx, from.Cluster, from.Epoch)
 }
 
-func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.Manifest) (*source, error) {
+// planFor plans the restart from a manifest. The nodes in without get no guests.
+func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.Manifest, without ...string) (*source, error) {
 	s, err := spec.Decode("specification of "+from.String(), m.Spec)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
@@ -77,7 +78,7 @@ func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.
 	}
 	assign.FollowImages(s, images)
 	plan := incarnate.Plan{Spec: canonical, From: from, Oldest: r.search.oldest}
-	if plan.Layout, err = r.place(s, job); err != nil {
+	if plan.Layout, err = r.place(s, job, without); err != nil {
 		return nil, err
 	}
 	for i := range plan.Parts {
@@ -98,10 +99,10 @@ func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.
 
 // place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
 // QEMUs.
-func (r *restart) place(s *spec.Spec, job *api.Job) (assign.Layout, error) {
-	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job}
+func (r *restart) place(s *spec.Spec, job *api.Job, without []string) (assign.Layout, error) {
+	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job, Without: without}
 	if r.stays && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
-		here := assign.Wishes{On: map[string]string{}, Job: job}
+		here := assign.Wishes{On: map[string]string{}, Job: job, Without: without}
 		for _, v := range r.up.Seen {
 			for _, g := range (inventory.Nodes{v}).Guests(r.cluster) {
 				if (g.GetState() == api.GuestState_GUEST_STATE_RUNNING || g.GetHeld()) && v.Place().LoadsLazily {

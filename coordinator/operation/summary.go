@@ -30,6 +30,9 @@ func summary(result *api.Event) history.Result {
 	if lost := time.Duration(report.GetLostWorkMs()) * time.Millisecond; lost > 0 {
 		texts = append(texts, fmt.Sprintf("up to %s of work are lost", lost.Round(100*time.Millisecond)))
 	}
+	for _, finding := range report.GetSkipped() {
+		texts = append(texts, "skipped "+finding)
+	}
 	return history.Result{Text: strings.Join(append(texts, report.GetWarnings()...), "; "), Checkpoint: report.GetCheckpointId(), Report: result}
 }
 

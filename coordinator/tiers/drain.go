@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -140,19 +139,15 @@ func (t *Tiers) drainNext(
 func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.Event)) (*api.Checkpoint, error) {
 	k := c.Tier.Draining
 	if err := t.Archive.Own(ctx); err != nil {
-		return nil, err
+		return nil, noVerdict(err)
 	}
 	if m, err := t.Archive.Unsuspected(ctx, c.Name, k.Epoch); err == nil { // an earlier attempt got that far
 		return record.Checkpoint(m)
 	}
 	if err := t.Admit(ctx, c.Name); err != nil {
-		return nil, err
+		return nil, noVerdict(err)
 	}
-	holders, err := t.Nodes.AwaitNamed(ctx, c.Holders())
-	if err != nil {
-		return nil, err
-	}
-	f, err := t.Find(ctx, c, k, slices.DeleteFunc(holders, func(n *api.NodeInfo) bool { return !n.GetAlive() }))
+	f, err := t.Locate(ctx, c, k)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +160,7 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 		})
 	}
 	if err := g.Wait(); err != nil {
-		return nil, err
+		return nil, f.judge(err)
 	}
 	if err := failpoint.Inject(ctx, failpoint.CoordinatorBeforeDrain); err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package tiers
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,25 +11,21 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"fermata/coordinator/archive"
-	"fermata/coordinator/deploy"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/store"
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 	"fermata/protocol/tier"
 )
 
 // silence is how long a node may take to answer from its memory, or to repeat the progress of its work.
 const silence = 15 * time.Second
-
-// stepFetch is the step of a restart in which nodes fetch parts.
-const stepFetch = "fetch"
 
 // Found is a transient checkpoint of which all parts have been found.
 type Found struct {
@@ -36,6 +33,7 @@ type Found struct {
 	tiers   *Tiers
 	cluster store.Cluster
 	parts   []*found // sorted by node
+	doubt   error    // why nodes that are not lost may have further copies; nil: they have none
 }
 
 type found struct {
@@ -43,24 +41,52 @@ type found struct {
 	image         *api.NodeImage
 }
 
+// ErrGone says that a part is on none of the nodes, or only on lost ones.
+var ErrGone = errors.New("is gone")
+
+// Locate is Find with all nodes that may have parts, unless they are lost.
+func (t *Tiers) Locate(ctx context.Context, c store.Cluster, k tier.Checkpoint) (*Found, error) {
+	names := c.Holders()
+	for _, r := range t.Nodes.Reports() { // partners may have changed since, and restarts make further copies
+		if !r.Lost && r.Node.GetTier().GetNewest()[c.Name] > 0 {
+			names = append(names, r.Node.GetName())
+		}
+	}
+	infos, err := t.Nodes.AwaitNamed(ctx, names)
+	if err != nil {
+		return nil, noVerdict(err)
+	}
+	return t.Find(ctx, c, k, slices.DeleteFunc(infos, func(n *api.NodeInfo) bool {
+		return !n.GetAlive() || t.Nodes.Lost(n.GetName()) != nil
+	}))
+}
+
+// noVerdict keeps an error that says nothing about a checkpoint from being taken for damage to it.
+func noVerdict(err error) error {
+	if fault.ClassOf(err) == fault.Corrupt {
+		return fault.Wrap(fault.Unavailable, err, "")
+	}
+	return err
+}
+
 // Find asks nodes for the parts of a transient checkpoint.
 //
-// On error: the class is corrupt if a part is gone, and unavailable if a node that may have it does not answer.
+// On error: ErrGone if all these nodes have answered. The class is corrupt if no other node may have the part either,
+// and otherwise unavailable.
 func (t *Tiers) Find(ctx context.Context, c store.Cluster, k tier.Checkpoint, ask []*api.NodeInfo) (*Found, error) {
 	id := &api.TransientID{Cluster: c.Name, Epoch: k.Epoch, BegunUnixNs: k.Begun.UnixNano()}
-	var mu sync.Mutex // guards parts and silent
-	parts, silent := map[string]*found{}, c.Holders()
+	var mu sync.Mutex // guards parts, unasked and doubt
+	parts, unasked, doubt := map[string]*found{}, c.Holders(), error(nil)
 	var calls sync.WaitGroup
 	for _, n := range ask {
 		calls.Go(func() {
 			reply, err := t.listParts(ctx, holderOf(n), id)
-			if err != nil {
-				t.Logger.Info("a node does not list its parts", "node", n.GetName(), "error", err)
-				return
-			}
 			mu.Lock()
 			defer mu.Unlock()
-			silent = slices.DeleteFunc(silent, func(name string) bool { return name == n.GetName() })
+			if err != nil && n.GetTier() != nil {
+				doubt = errors.Join(doubt, fmt.Errorf("node %s may have a copy: %w", n.GetName(), err))
+			}
+			unasked = slices.DeleteFunc(unasked, func(name string) bool { return name == n.GetName() })
 			for _, listed := range reply.GetParts() {
 				of := listed.GetPart().GetNode()
 				if parts[of] == nil {
@@ -73,18 +99,30 @@ func (t *Tiers) Find(ctx context.Context, c store.Cluster, k tier.Checkpoint, as
 		})
 	}
 	calls.Wait()
-	lost := fmt.Sprintf("no node has %d of its %d parts", k.Parts-len(parts), k.Parts)
+	lack := fmt.Sprintf("%d of its %d parts were not found", k.Parts-len(parts), k.Parts)
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case len(parts) == k.Parts:
-	case len(silent) > 0:
-		return nil, fault.New(fault.Unavailable, "%s; no answer from %s", lost, strings.Join(silent, ", "))
+	case doubt != nil:
+		return nil, fault.New(fault.Unavailable, "%s; %s", lack, text.OneLine(doubt))
+	case len(unasked) > 0:
+		return nil, fault.New(fault.Unavailable, "it %w with the nodes %s: %s", ErrGone, strings.Join(unasked, ", "), lack)
 	default:
-		return nil, fault.New(fault.Corrupt, "%s", lost)
+		return nil, fault.New(fault.Corrupt, "it %w: %s", ErrGone, lack)
 	}
 	byNode := func(a, b *found) int { return cmp.Compare(a.Part.GetNode(), b.Part.GetNode()) }
-	return &Found{Checkpoint: k, tiers: t, cluster: c, parts: slices.SortedFunc(maps.Values(parts), byNode)}, nil
+	sorted := slices.SortedFunc(maps.Values(parts), byNode)
+	return &Found{Checkpoint: k, tiers: t, cluster: c, parts: sorted, doubt: doubt}, nil
+}
+
+// judge takes the error of work on the copies that were found. Their damage is not that of the checkpoint while a node
+// may have another copy.
+func (f *Found) judge(err error) error {
+	if fault.ClassOf(err) == fault.Corrupt && f.doubt != nil {
+		return fault.New(fault.Unavailable, "%s", text.OneLine(errors.Join(err, f.doubt)))
+	}
+	return err
 }
 
 func (t *Tiers) listParts(ctx context.Context, h *api.TierHolder, id *api.TransientID) (*api.ListPartsReply, error) {
@@ -113,37 +151,6 @@ func (f *Found) Manifest() (*manifest.Manifest, error) {
 	}
 	m, err := archive.Compose(taken, f.evidence(images), 0)
 	return m, fault.Wrap(fault.Corrupt, err, "")
-}
-
-// Stage has each node of a restart fetch the parts with its guests, and sets the packs that it may read. base is the
-// manifest on which the checkpoint builds.
-func (f *Found) Stage(
-	ctx context.Context, plan []deploy.Part, base *manifest.Manifest, progress func(*api.Event),
-) error {
-	partOf := map[string]*found{} // by guest
-	for _, p := range f.parts {
-		for _, g := range p.image.GetGuests() {
-			partOf[g.GetGuest()] = p
-		}
-	}
-	g, ctx := errgroup.WithContext(ctx)
-	for i := range plan {
-		req, packs := &api.StagePartsRequest{}, slices.Clone(base.Packs)
-		for _, guest := range plan[i].Guests {
-			if p := partOf[guest.GetName()]; !slices.Contains(req.Parts, p.HeldPart) {
-				req.Parts, packs = append(req.Parts, p.HeldPart), append(packs, p.image.GetPacks()...)
-			}
-		}
-		slices.Sort(packs)
-		plan[i].Packs = slices.Compact(packs)
-		node := &api.TierHolder{Node: plan[i].Node.Name, Address: plan[i].Node.Address}
-		g.Go(func() error {
-			stage := func(ctx context.Context, c api.TierClient) (updates, error) { return c.StageParts(ctx, req) }
-			_, err := f.tiers.follow(ctx, node, stepFetch, progress, stage)
-			return err
-		})
-	}
-	return g.Wait()
 }
 
 type updates = grpc.ServerStreamingClient[api.PersistRoundUpdate]

@@ -65,7 +65,7 @@ func (t *Tiers) update(ctx context.Context, cluster string, change func(*store.C
 func (t *Tiers) taken(c store.Cluster, k tier.Checkpoint) (record.Taken, error) {
 	s, err := spec.Stored(c.Name, c.Spec)
 	if err != nil {
-		return record.Taken{}, err
+		return record.Taken{}, noVerdict(err)
 	}
 	taken := record.TakenOf(s, c.Spec)
 	taken.Cluster, taken.Epoch, taken.Fence, taken.Begun = c.Name, k.Epoch, t.Term.Fence().API(), k.Begun

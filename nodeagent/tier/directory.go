@@ -12,32 +12,62 @@ import (
 
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
+	"fermata/protocol/fault"
 )
 
 // attach makes sure that the Store uses the directory that has its path now. An administrator may have removed it.
 func (s *Store) attach() error {
 	s.naming.Lock()
 	defer s.naming.Unlock()
-	if s.held != nil {
-		was, wasErr := s.held.Stat()
-		if is, err := os.Stat(s.dir); err == nil && wasErr == nil && os.SameFile(was, is) {
-			return nil
-		}
-		s.cfg.Log.Warn("the directory of the tier has been removed; its transient checkpoints are lost", "dir", s.dir)
-		_ = s.held.Close() // it was only locked
-	}
-	var err error
-	if s.held, err = lockPrivate(s.dir); err == nil {
-		err = s.load()
-	}
+	err := s.follow()
 	if err != nil {
-		_ = s.held.Close() // likewise; it may be nil
-		s.held, err = nil, fmt.Errorf("tier %s: %w", s.dir, err)
+		err = fmt.Errorf("tier %s: %w", s.dir, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.problem = err
 	return err
+}
+
+// follow does the work of attach. Callers hold naming.
+func (s *Store) follow() (err error) {
+	if s.held != nil {
+		was, err := s.held.Stat()
+		if err != nil {
+			return err
+		}
+		s.mu.Lock()
+		wasAway, needed := s.problem != nil, len(s.parts) > 0
+		s.mu.Unlock()
+		is, err := os.Stat(s.dir)
+		same := err == nil && os.SameFile(was, is)
+		switch stat, ok := was.Sys().(*syscall.Stat_t); {
+		case same && wasAway: // it has the files that could not be removed meanwhile
+			return s.load()
+		case same:
+			return nil
+		case needed && ok && stat.Nlink > 0:
+			return errors.New("the directory has been moved, unmounted or covered; put it back, or restart the agent")
+		}
+		s.cfg.Log.Warn("the directory of the tier has been removed; its transient checkpoints are lost", "dir", s.dir)
+		_ = s.held.Close() // it was only locked
+	}
+	if s.held, err = lockPrivate(s.dir); err == nil {
+		err = s.load()
+	}
+	if err != nil {
+		_ = s.held.Close() // likewise; it may be nil
+		s.held = nil
+	}
+	return err
+}
+
+// reachable returns an error if the node cannot tell what its tier holds.
+func (s *Store) reachable() error {
+	if s.Status() == nil {
+		return nil
+	}
+	return fault.Wrap(fault.Unavailable, s.attach(), "")
 }
 
 // lockPrivate creates a directory and locks it. It refuses one that others could have prepared, as in /dev/shm.
@@ -88,8 +118,10 @@ func (s *Store) load() error {
 			continue
 		}
 		p, err := readPart(filepath.Join(s.dir, e.Name()))
-		if err != nil {
-			s.cfg.Log.Warn("a part in the tier cannot be read", "file", e.Name(), "error", err)
+		if errors.As(err, new(syscall.Errno)) { // it may be intact, and name any of the packs
+			return err
+		} else if err != nil {
+			s.cfg.Log.Warn("a part in the tier is damaged", "file", e.Name(), "error", err)
 			continue
 		}
 		needless[e.Name()] = false

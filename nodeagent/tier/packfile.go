@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"fermata/imageio/pack"
 	"fermata/imageio/vfs"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	rules "fermata/protocol/tier"
 )
 
@@ -151,14 +153,41 @@ func (s *Store) eachChunk(id pack.ID, send func(*api.PackChunk) error) error {
 	}
 }
 
-// intact reports whether the node has a pack, and reads all of it to be sure.
-func (s *Store) intact(id pack.ID, want *api.TierPack) bool {
+// check reads all of the node's copy of a pack.
+//
+// On error: errDamaged or errNoCopy, unless the copy may be intact.
+func (s *Store) check(id pack.ID, want *api.TierPack) error {
 	sum, got := newChecksum(), &api.TierPack{}
-	err := s.eachChunk(id, func(c *api.PackChunk) error {
+	err := s.readCopy(id, func(c *api.PackChunk) error {
 		got.SizeBytes += uint64(len(c.Data))
 		_, err := sum.Write(c.Data)
 		return err
 	})
-	got.Crc32C = sum.Sum32()
-	return err == nil && samePack(got, want)
+	if got.Crc32C = sum.Sum32(); err == nil && !samePack(got, want) {
+		return errDamaged
+	}
+	return err
+}
+
+// What is known for sure about a node's copy of a pack. Every other error leaves open whether it is intact.
+var (
+	errDamaged = errors.New("its copy is damaged")
+	errNoCopy  = fault.New(fault.NotFound, "it has no copy")
+)
+
+// readCopy is eachChunk for a pack that the node may not have.
+//
+// On error: errNoCopy if the directory of the tier is there, and lacks the pack.
+func (s *Store) readCopy(id pack.ID, send func(*api.PackChunk) error) error {
+	if err := s.reachable(); err != nil {
+		return err
+	}
+	if !s.has(id) {
+		return errNoCopy
+	}
+	err := s.eachChunk(id, send)
+	if errors.Is(err, os.ErrNotExist) {
+		return cmp.Or(s.reachable(), errNoCopy)
+	}
+	return err
 }

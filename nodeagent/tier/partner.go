@@ -8,7 +8,6 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
-	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 )
 
@@ -96,8 +95,5 @@ func (srv partnerServer) FetchPack(req *api.TierPack, stream grpc.ServerStreamin
 	if err != nil {
 		return err
 	}
-	if !srv.s.has(id) {
-		return fault.New(fault.NotFound, "it has no copy")
-	}
-	return srv.s.eachChunk(id, stream.Send)
+	return srv.s.readCopy(id, stream.Send)
 }

@@ -22,6 +22,9 @@ type updates = grpc.ServerStreamingServer[api.PersistRoundUpdate]
 
 // ListParts implements api.TierServer.
 func (srv tierServer) ListParts(ctx context.Context, id *api.TransientID) (*api.ListPartsReply, error) {
+	if err := srv.s.reachable(); err != nil {
+		return nil, err
+	}
 	repo, err := srv.s.cfg.Storage.Within(ctx)
 	if err != nil {
 		return nil, err

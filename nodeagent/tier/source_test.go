@@ -94,7 +94,7 @@ func TestReplicate_FillsAPartnerThatHasLostItsTier(t *testing.T) {
 		t.Fatalf("packs %v, %v; want the old and a new one", packs, err)
 	}
 	for id, want := range p.source.store.packs {
-		if !p.partner.intact(id, want) {
+		if p.partner.check(id, want) != nil {
 			t.Errorf("the partner lacks %s", pack.Name(id))
 		}
 	}

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/pack"
 	"fermata/nodeagent/storage"
@@ -44,6 +46,12 @@ func (s *Store) stage(ctx context.Context, held *api.HeldPart, meter *storage.Me
 	if err := g.Wait(); err != nil {
 		return fmt.Errorf("part of node %s: %w", p.key.Node, err)
 	}
+	s.mu.Lock()
+	known := proto.Equal(s.parts[p.key], p.TierPart)
+	s.mu.Unlock()
+	if known { // a tier that is full must still be read and drained
+		return nil
+	}
 	return s.add(p)
 }
 
@@ -53,34 +61,36 @@ func (s *Store) stagePack(
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	var errs []error
-	if s.has(id) {
-		if s.intact(id, want) {
-			return nil
-		}
+	err := s.check(id, want)
+	if err == nil {
+		return nil
+	}
+	if isLoss(err) && s.has(id) {
 		s.cfg.Log.Warn("a pack in the tier is damaged", "cluster", to.chain.Cluster, "pack", id)
 		s.discard(id)
-		errs = append(errs, fmt.Errorf("node %s: %w", s.cfg.Node, errDamaged))
 	}
-	class := fault.Corrupt
+	errs := []error{fmt.Errorf("node %s: %w", s.cfg.Node, err)}
 	for _, h := range from {
 		if h.GetNode() == s.cfg.Node {
 			continue
 		}
 		err := to.receive(id, func(w io.Writer) error { return s.fetch(ctx, peer{h.GetNode(), h.GetAddress()}, want, w) })
-		if err == nil {
-			return nil
-		}
-		if !errors.Is(err, errDamaged) && fault.ClassOf(err) != fault.NotFound {
-			class = fault.Aborted // that copy may be intact
+		if err == nil || fault.ClassOf(err) == fault.NoSpace {
+			return err
 		}
 		errs = append(errs, fmt.Errorf("node %s: %w", h.GetNode(), err))
 	}
-	errs = append(errs, errors.New("there is no other copy"))
+	class := fault.Corrupt
+	if slices.ContainsFunc(errs, func(err error) bool { return !isLoss(err) }) {
+		class = fault.Unavailable
+	}
 	return fault.New(class, "%s: %s", pack.Name(id), text.OneLine(errors.Join(errs...)))
 }
 
-var errDamaged = errors.New("its copy is damaged")
+// isLoss reports whether an error proves that a node has no intact copy of a pack.
+func isLoss(err error) bool {
+	return errors.Is(err, errDamaged) || fault.ClassOf(err) == fault.NotFound
+}
 
 // fetch writes another node's copy of a pack to w, and checks it.
 func (s *Store) fetch(ctx context.Context, from peer, want *api.TierPack, w io.Writer) error {
