@@ -381,7 +381,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	}
 	l.keeper = keeper.New(keeper.Config{
 		Term: t, Store: c.store, Operations: l.operations, Jobs: l.jobs, Nodes: l.nodes, History: l.history, Clock: c.cfg.Clock, Logger: c.log,
-		Transients: observe.Transients{Runner: l.operations, Observer: c.observer}, Drains: l.tiers,
+		Transients: observe.Transients{Runner: l.operations, Observer: c.observer}, Drains: l.tiers, Tiers: l.tiers,
 		Trickles: trickle.Config{
 			Term: t, Store: c.store, Conns: c.nodes, Rounds: drive, Archive: c.archive, Admit: admit, Clock: c.cfg.Clock,
 		},

@@ -34,6 +34,11 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		w.begin(w.cluster, transientDuty, false)
 		w.mu.Unlock()
 	}
+	if w.Tiers != nil && len(c.Tier.Partners) > 0 {
+		w.mu.Lock()
+		w.begin(w.cluster, baseDuty, true)
+		w.mu.Unlock()
+	}
 	leaves := len(c.Tier.Partners) > 0 && c.AtRest() && w.Term.Claimed(w.cluster) == ""
 	if !leaves && c.Tier.Draining.Epoch == 0 && (!c.Tier.Urgent || len(c.Tier.Kept) == 0) {
 		return time.Time{}, nil

@@ -21,6 +21,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
@@ -39,7 +40,7 @@ type Jobs interface {
 	Tend(ctx context.Context, cluster string) (next time.Time, err error)
 }
 
-// Config holds what a Keeper needs. All fields are required.
+// Config holds what a Keeper needs. All fields but Tiers are required.
 type Config struct {
 	Term       *term.Term
 	Store      store.Store
@@ -52,6 +53,8 @@ type Config struct {
 	History    *history.History
 	Clock      clockwork.Clock
 	Logger     hclog.Logger
+
+	Tiers *tiers.Tiers // without it, nobody looks after the bases of transient checkpoints
 }
 
 const (

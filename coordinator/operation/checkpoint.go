@@ -259,6 +259,9 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(c.cluster.Tier.Bases()) > 0 {
+		c.Tiers.ReleaseBases(ctx, name)
+	}
 	done, err := outcome.Checkpoint()
 	if err != nil {
 		return nil, err

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"time"
 
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
@@ -82,6 +84,9 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 	if ledger.Base < c.cluster.Since {
 		return nil, fallThrough{errors.New("the guests have no stable checkpoint to build on")}
 	}
+	if !c.routine && c.baseIsDamaged(ctx) {
+		return nil, fallThrough{errors.New("the stable checkpoint to build on is damaged")}
+	}
 	var epoch uint64
 	err = c.Term.Surely(ctx, func(ctx context.Context) (err error) { // Base has made it newer than all in the repository
 		epoch, err = c.Store.NextEpoch(ctx, c.Term.Fence(), name, 0)
@@ -106,6 +111,17 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 		return nil, fallThrough{err}
 	}
 	return outcome, err
+}
+
+// baseGlance is how long an operator's transient checkpoint waits for the repository, which may hang.
+const baseGlance = 500 * time.Millisecond
+
+// baseIsDamaged reports whether that is known. The keeper finds it out, too, but some seconds later.
+func (c *checkpoint) baseIsDamaged(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, baseGlance)
+	defer cancel()
+	marks, err := c.Archive.Marks(ctx, c.cluster.Name)
+	return err == nil && slices.Contains(marks.Damaged, c.cluster.Tier.Base)
 }
 
 // earlierTransient is earlier for a transient checkpoint.

@@ -40,7 +40,7 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
 		return nil, fault.New(fault.NotFound, "cluster %s has %w that is newer than its stable ones", cluster, ErrNothing)
 	}
-	end, err := t.turn(ctx, cluster)
+	end, err := t.turn(ctx, cluster, draining)
 	if err != nil {
 		return nil, err
 	}
@@ -72,35 +72,6 @@ func (t *Tiers) newestStable(ctx context.Context, cluster string, oldest uint64)
 	return record.Checkpoint(m)
 }
 
-// turn waits until no other drain of a cluster runs.
-func (t *Tiers) turn(ctx context.Context, cluster string) (end func(), err error) {
-	for {
-		t.mu.Lock()
-		other := t.draining[cluster]
-		if other == nil {
-			break
-		}
-		t.mu.Unlock()
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return nil, context.Cause(ctx)
-		}
-	}
-	defer t.mu.Unlock()
-	if t.draining == nil {
-		t.draining = map[string]chan struct{}{}
-	}
-	mine := make(chan struct{})
-	t.draining[cluster] = mine
-	return func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.draining, cluster)
-		close(mine)
-	}, nil
-}
-
 // drainNext drains one checkpoint. It records which, so that a successor completes the drain.
 func (t *Tiers) drainNext(
 	ctx context.Context, cluster, by string, progress func(*api.Event),
@@ -129,6 +100,7 @@ func (t *Tiers) drainNext(
 		if err != nil {
 			return history.Result{}, fmt.Errorf("drain %s: %w", id, err)
 		}
+		t.ReleaseBases(ctx, cluster)
 		report := &api.Event{Result: &api.Event_Checkpoint{Checkpoint: done}}
 		return history.Result{Text: "drained " + id, Checkpoint: id, Report: report}, nil
 	})
@@ -145,6 +117,9 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 		return record.Checkpoint(m)
 	}
 	if err := t.Admit(ctx, c.Name); err != nil {
+		return nil, noVerdict(err)
+	}
+	if err := t.markBases(ctx, c.Name); err != nil { // they are about to lose their place as the newest
 		return nil, noVerdict(err)
 	}
 	f, err := t.Locate(ctx, c, k)

@@ -26,7 +26,7 @@ func (t *Tiers) Empty(ctx context.Context, cluster string) error {
 			return err
 		}
 	}
-	end, err := t.turn(ctx, cluster) // no drain commits after Empty has returned
+	end, err := t.turn(ctx, cluster, draining) // no drain commits after Empty has returned
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ type Outcome struct {
 	Partners map[string]*api.TierHolder
 
 	manifest *manifest.Manifest
-	urgent   bool // a drain is due
+	wakes    bool // the keeper has something new to do
 }
 
 var (
@@ -65,7 +65,7 @@ func (o *Outcome) Commit(ctx context.Context, e rounds.Evidence) (_ round.Outcom
 	err = o.Tiers.update(ctx, t.Cluster, func(c *store.Cluster) error { return o.commit(&c.Tier, k, crowded) })
 	switch {
 	case err == nil:
-		if o.urgent {
+		if o.wakes {
 			o.Tiers.Wake(t.Cluster)
 		}
 		return round.Committed, nil
@@ -80,8 +80,9 @@ func (o *Outcome) commit(now *store.Tier, k tier.Checkpoint, crowded bool) (err 
 		return err
 	}
 	// The checkpoints on an older base still hold the room that the last drain has made.
-	o.urgent = crowded && !now.Urgent && now.Draining.Epoch == 0 && now.Kept[0].Base == k.Base
-	now.Urgent, now.Unprotected = now.Urgent || o.urgent, ""
+	urgent := crowded && !now.Urgent && now.Draining.Epoch == 0 && now.Kept[0].Base == k.Base
+	now.Urgent, now.Unprotected = now.Urgent || urgent, ""
+	o.wakes = o.wakes || urgent || len(now.Partners) == 0
 	if now.Cost == 0 {
 		now.Cost = k.Replicated
 	}

@@ -39,8 +39,8 @@ type Tiers struct {
 	Clock   clockwork.Clock
 	Logger  hclog.Logger
 
-	mu       sync.Mutex
-	draining map[string]chan struct{} // by cluster; closed when the drain ends; guarded by mu
+	mu    sync.Mutex
+	turns map[post]chan struct{} // closed when the turn ends; guarded by mu
 }
 
 // Round is the text of the work of an automatic transient checkpoint; see term.Work.

@@ -2,12 +2,15 @@ package trials
 
 import (
 	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"fermata/coordinator/history"
 	"fermata/experiments/labrun"
 	"fermata/protocol/api"
+	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 )
 
@@ -23,6 +26,8 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("dry run", (*rig).rehearseBesideRounds)
 	r.part("unusable tier", (*rig).avoidUnusableTier)
 	r.part("holders cannot read", (*rig).awaitHolders)
+	r.part("prune", (*rig).pruneAfterDrain)
+	r.part("damaged base", (*rig).damageBase)
 }
 
 // eventTexts returns the texts of all events of a kind.
@@ -89,4 +94,44 @@ func (r *rig) awaitHolders() {
 		second()
 	}
 	r.rollBackTo(id, "--on", "g1=n1")
+}
+
+func (r *rig) pruneAfterDrain() {
+	r.direct()
+	r.transient()
+	release, result := r.holdAt(failpoint.CoordinatorBeforeDrain, "n1", "checkpoints", "drain")
+	newest := r.transient()
+	release()
+	_, err := result()
+	r.check(err)
+	r.must(nil, "repo", "prune", "--keep-last", "1")
+	r.rollBackTo(newest)
+	last := r.direct()
+	r.must(nil, "repo", "prune", "--keep-last", "1")
+	if left := r.checkpointIDs(); !slices.Equal(left, []string{last}) {
+		r.Errorf("checkpoints %v, want only %s", left, last)
+	}
+}
+
+// spoil damages all packs in the repository, and has that recorded for a checkpoint.
+func (r *rig) spoil(id string) {
+	packs, err := filepath.Glob(filepath.Join(r.Dir, "repository", "packs", "*", "*.pack"))
+	r.check(err)
+	for _, path := range packs {
+		r.check(os.Truncate(path, 100))
+	}
+	r.refused(fault.Corrupt, nil, "checkpoints", "verify", id)
+}
+
+func (r *rig) damageBase() {
+	r.spoil(r.direct())
+	base := r.taken(api.LevelName(""), "checkpoint", "--transient")
+	r.must(nil, "cluster", "policy", "set", r.cluster, "--transient", "200ms")
+	r.until("a transient checkpoint", func() bool { return r.tierStatus().GetNewestId() != "" })
+	begun := time.Now()
+	r.spoil(base)
+	r.awaitEvent(history.Unprotected, begun)
+	r.awaitEvent(history.Protected, begun)
+	r.must(nil, "cluster", "policy", "set", r.cluster, "--transient", "never")
+	r.rollBackTo(r.transient(), "--eager", "--on", "g1=n1")
 }

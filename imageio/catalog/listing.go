@@ -18,6 +18,7 @@ type listing struct {
 
 	summaries []summary
 	rollbacks []Rollback
+	bases     []uint64
 }
 
 // list reads the directory of a cluster. It opens no file.
@@ -41,6 +42,8 @@ func (c *Catalog) list(cluster string) (*listing, error) {
 			l.summaries, l.last = append(l.summaries, s), max(l.last, s.high)
 		} else if r, ok := parseRollbackName(name); ok {
 			l.rollbacks = append(l.rollbacks, r)
+		} else if epoch, ok := parseBaseName(name); ok {
+			l.bases = append(l.bases, epoch)
 		}
 	}
 	covered := make([]bool, len(l.epochs))

@@ -182,6 +182,11 @@ func (c *Catalog) lookAtCluster(ctx context.Context, cluster string, v *View, wi
 			stale(name)
 		}
 	}
+	for _, epoch := range l.bases {
+		if outcomeOf(epoch) == OutcomeDeleted {
+			stale(baseName(epoch))
+		}
+	}
 	for _, r := range l.rollbacks {
 		if !slices.ContainsFunc(committed, r.Left) {
 			stale(r.name())

@@ -227,6 +227,15 @@ func (p *Plan) choose(ctx context.Context) (without map[manifest.Round]bool, err
 			return nil, err
 		}
 		decisions := p.opt.Retention.decideAfter(rollbacks, cluster, entries)
+		marks, err := p.r.Marks(cluster) // after the checkpoints, because a base is marked before a newer one appears
+		if err != nil {
+			return nil, err
+		}
+		for i, d := range decisions {
+			if !d.Keep && slices.Contains(marks.Bases, d.Epoch) {
+				decisions[i].Keep, decisions[i].Why = true, "transient checkpoints build on it"
+			}
+		}
 		p.opt.Spare(decisions)
 		for _, d := range decisions {
 			p.Checkpoints = append(p.Checkpoints, d)

@@ -4,6 +4,7 @@
 package tier
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -169,6 +170,16 @@ func (l Ledger) Needs(stable uint64) bool {
 // Deleting. Base need not be the newest one: the answer to a direct round's commit may have been lost.
 func (l Ledger) Retains(stable uint64) bool {
 	return l.Needs(stable) || l.Base != 0 && stable >= l.Base
+}
+
+// Bases returns the stable checkpoints that the repository must mark, in ascending order. Without transient
+// checkpoints there are none, because every prune keeps the newest one.
+func (l Ledger) Bases() (epochs []uint64) {
+	for _, c := range l.All() {
+		epochs = append(epochs, c.Base, cmp.Or(l.Base, c.Base))
+	}
+	slices.Sort(epochs)
+	return slices.Compact(epochs)
 }
 
 // Deleting notes that a stable checkpoint which is not needed is about to be deleted.

@@ -233,6 +233,7 @@ kept, and so are checkpoints that cannot be read. Only intact checkpoints count
 towards a rule; a damaged one that matches the rule is kept, too. Hours,
 days and weeks are in UTC, and only those with a checkpoint count. After a
 rollback, the checkpoints that it left behind do not displace older ones.
+Checkpoints on which transient ones build are kept, too.
 
 You can run prune on any node while checkpoints and restarts are in progress,
 and you can kill it at any time. A checkpoint taken at the same moment may fail,
