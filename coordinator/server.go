@@ -136,7 +136,7 @@ func (s *operatorServer) DeleteCluster(ctx context.Context, req *api.DeleteClust
 		return nil, err
 	}
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.DeleteClusterReply, error) {
-		return &api.DeleteClusterReply{}, l.operations.DeleteCluster(ctx, req.GetName())
+		return l.operations.Delete(ctx, req)
 	})
 }
 

@@ -52,9 +52,10 @@ const (
 	Damage            = "damage"
 	PurgeNear         = "purge-near" // the site may soon purge files that checkpoints need
 	CheckpointMissed  = "checkpoint-missed"
-	RecoveryNeeded    = "recovery-needed" // an operator has to decide
-	Unprotected       = "unprotected"     // transient checkpoints cannot be taken
-	Protected         = "protected"       // they can be taken again
+	CheckpointDropped = "checkpoint-dropped" // a transient one, whose work no newer one has
+	RecoveryNeeded    = "recovery-needed"    // an operator has to decide
+	Unprotected       = "unprotected"        // transient checkpoints cannot be taken
+	Protected         = "protected"          // they can be taken again
 	CrashLoop         = "crash-loop"
 	RecoveryAbandoned = "recovery-abandoned" // for another reason than a crash loop
 )
@@ -64,7 +65,7 @@ func Kinds() []string {
 	kinds := []string{
 		LeaderElected, NodeLost, NodeBack, GuestExited, GuestPanicked, GuestHung, GuestPoweredOff, Fenced, Damage,
 		GuestReset, GuestWaiting, PurgeNear, CheckpointMissed, RecoveryNeeded, CrashLoop, RecoveryAbandoned, FaultEnded,
-		Unprotected, Protected,
+		Unprotected, Protected, CheckpointDropped,
 	}
 	for _, k := range operationKinds {
 		kinds = append(kinds, k+Done, k+Failed)

@@ -39,6 +39,9 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		w.begin(w.cluster, baseDuty, true)
 		w.mu.Unlock()
 	}
+	if w.Tiers != nil && len(c.Tier.Dropped) > 0 {
+		return now, w.Tiers.Announce(ctx, w.cluster)
+	}
 	leaves := len(c.Tier.Partners) > 0 && c.AtRest() && w.Term.Claimed(w.cluster) == ""
 	if !leaves && c.Tier.Draining.Epoch == 0 && (!c.Tier.Urgent || len(c.Tier.Kept) == 0) {
 		return time.Time{}, nil
@@ -49,7 +52,11 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		}
 	}
 	if leaves {
-		return now, w.noteDrain(ctx, w.Drains.Empty(ctx, w.cluster))
+		err := w.Drains.Empty(ctx, w.cluster)
+		if fault.ClassOf(err) == fault.Busy { // the cluster may run again, and then needs its checkpoints at once
+			return now.Add(firstDrainRetry), nil
+		}
+		return now, w.noteDrain(ctx, err)
 	}
 	return now, w.drain(ctx)
 }
@@ -64,7 +71,7 @@ func (w *watch) noteDrain(ctx context.Context, err error) error {
 	switch {
 	case err == nil, errors.Is(err, tiers.ErrNothing):
 		return nil
-	case ctx.Err() != nil, fault.ClassOf(err) == fault.Busy:
+	case ctx.Err() != nil, errors.Is(err, store.ErrNotFound), fault.ClassOf(err) == fault.Busy:
 		return err
 	}
 	w.Logger.Warn("drain failed", "cluster", w.cluster, "error", err)

@@ -54,7 +54,7 @@ type Config struct {
 	Clock      clockwork.Clock
 	Logger     hclog.Logger
 
-	Tiers *tiers.Tiers // without it, nobody looks after the bases of transient checkpoints
+	Tiers *tiers.Tiers // without it, nobody looks after the bases and drops of transient checkpoints
 }
 
 const (

@@ -81,39 +81,48 @@ func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte
 	})
 }
 
-// DeleteCluster deletes a cluster that has no guests. It keeps the checkpoints.
+// DeleteCluster is Delete without force.
 func (r *Runner) DeleteCluster(ctx context.Context, name string) error {
-	return r.History.Run(ctx, &api.Operation{Kind: history.Delete, Cluster: name}, func(ctx context.Context) (history.Result, error) {
-		return history.Result{}, r.delete(ctx, name)
+	_, err := r.Delete(ctx, &api.DeleteClusterRequest{Name: name})
+	return err
+}
+
+// Delete deletes a cluster that has no guests. It keeps the checkpoints, so it drains the newest transient one.
+func (r *Runner) Delete(ctx context.Context, req *api.DeleteClusterRequest) (*api.DeleteClusterReply, error) {
+	reply, about := &api.DeleteClusterReply{}, &api.Operation{Kind: history.Delete, Cluster: req.GetName()}
+	return reply, r.History.Run(ctx, about, func(ctx context.Context) (_ history.Result, err error) {
+		reply.Dropped, err = r.delete(ctx, req.GetName(), req.GetForce())
+		return history.Result{}, err
 	})
 }
 
-func (r *Runner) delete(ctx context.Context, name string) error {
+func (r *Runner) delete(ctx context.Context, name string, force bool) (dropped []string, err error) {
 	// Check before the claim, so that an automatic checkpoint does not give way in vain, and again
 	// when the state cannot change any more.
 	if err := r.checkDeletable(ctx, name); err != nil {
-		return err
+		return nil, err
 	}
-	// Checkpoints outlive their cluster, but transient ones cannot. Their nodes may never return, though.
-	if err := r.Tiers.Empty(ctx, name); ctx.Err() != nil {
-		return context.Cause(ctx)
-	} else if err != nil {
-		r.Logger.Warn("the transient checkpoints are deleted with their cluster", "cluster", name, "error", err)
+	undrained := r.drainLast(ctx, name, force, quiet)
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
 	}
 	release, err := r.Term.Claim(ctx, name, term.Work{Text: "delete"})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer release()
 	if err := r.checkDeletable(ctx, name); err != nil {
-		return err
+		return nil, err
+	}
+	if dropped, err = r.leaveTiers(ctx, name, force, undrained); err != nil {
+		return nil, err
 	}
 	err = r.Term.Surely(ctx, func(ctx context.Context) error { return r.Store.DeleteCluster(ctx, r.Term.Fence(), name) })
 	if err != nil {
-		return fmt.Errorf("delete cluster %s: %w", name, err)
+		return nil, fmt.Errorf("delete cluster %s: %w", name, err)
 	}
 	r.Logger.Info("cluster deleted", "cluster", name)
-	return nil
+	return dropped, nil
 }
 
 // checkDeletable refuses to delete a cluster that has guests.

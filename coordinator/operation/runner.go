@@ -147,6 +147,9 @@ func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operat
 			ran = true
 			result, err = o.run(ctx)
 		}
+		if err == nil && r.Tiers != nil && (kind == store.Start || kind == store.Restart) {
+			_ = r.Tiers.Announce(ctx, cluster) // otherwise the keeper does
+		}
 		return summary(result), err
 	})
 	if err != nil && ran {

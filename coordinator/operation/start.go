@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 )
 
 // start is the operation that boots every guest of a cluster afresh.
@@ -25,8 +26,15 @@ type start struct {
 	target incarnate.Plan // set by plan
 }
 
-// Start boots every guest of a cluster afresh.
+// Start boots every guest of a cluster afresh. It first drains the last work of the guests before them.
 func (r *Runner) Start(ctx context.Context, req *api.StartClusterRequest, p Progress) (*api.Event, error) {
+	if !store.IsJobCluster(req.GetName()) { // a job that boots has given up its checkpoints
+		if err := r.drainLast(ctx, req.GetName(), false, p); ctx.Err() != nil {
+			return nil, asked(ctx, ctx.Err())
+		} else if err != nil {
+			p(&api.Event{Step: string(store.Start), Text: "the start gives up transient checkpoints: " + text.OneLine(err)})
+		}
+	}
 	return r.doOnce(ctx, store.Start, req.GetName(), req.GetRequestId(), r.starting(req, p))
 }
 

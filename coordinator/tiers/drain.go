@@ -24,6 +24,9 @@ import (
 // ErrNothing says that a cluster has no transient checkpoint.
 var ErrNothing = errors.New("no transient checkpoint")
 
+// errQuota says that the user of a job may store no more.
+var errQuota = errors.New("over quota")
+
 // stepDrain is the only step of a drain in progress events.
 const stepDrain = "store"
 
@@ -95,7 +98,7 @@ func (t *Tiers) drainNext(
 		if done, err = t.store(ctx, c, progress); err == nil {
 			err = t.drained(ctx, cluster, k, t.Clock.Since(begun))
 		} else if ctx.Err() == nil {
-			err = errors.Join(err, t.failed(ctx, cluster, k, err))
+			err = errors.Join(err, t.failed(ctx, cluster, k, err), t.Announce(ctx, cluster))
 		}
 		if err != nil {
 			return history.Result{}, fmt.Errorf("drain %s: %w", id, err)
@@ -116,7 +119,9 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 	if m, err := t.Archive.Unsuspected(ctx, c.Name, k.Epoch); err == nil { // an earlier attempt got that far
 		return record.Checkpoint(m)
 	}
-	if err := t.Admit(ctx, c.Name); err != nil {
+	if err := t.Admit(ctx, c.Name); fault.ClassOf(err) == fault.NoSpace {
+		return nil, fmt.Errorf("%w: %w", errQuota, err)
+	} else if err != nil {
 		return nil, noVerdict(err)
 	}
 	if err := t.markBases(ctx, c.Name); err != nil { // they are about to lose their place as the newest

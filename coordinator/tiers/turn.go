@@ -8,6 +8,7 @@ type chore int
 const (
 	draining chore = iota
 	marking
+	announcing
 )
 
 type post struct {

@@ -82,5 +82,8 @@ var tierBugs = []bug{
 	{"drain a damaged checkpoint for ever", "T7", []edit{
 		{ledgerFile, "Damaged(epoch uint64) Ledger {", "$old if $broken { return l }"},
 	}},
+	{"give up a checkpoint without a note", "T8", []edit{
+		{"protocol/tier/drop.go", "l = l.EndDrain(c.Epoch)", "$old; if $broken { continue }"},
+	}},
 	{"never close a chain", "T7", []edit{{shelfFile, "Close(c Chain) {", "$old if $broken { return }"}}},
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,7 +18,7 @@ import (
 
 // TestTier_KeepsWork has one halted guest on n1. Only evidence or an order may end its transient checkpoints.
 func TestTier_KeepsWork(t *testing.T) {
-	r := newTierRig(t, 3, smallTierMiB)
+	r := newTierRig(t, 3, smallTierMiB, "--lease", fenceLease.String())
 	r.withFailpoints()
 	r.app.Count = 1
 	r.start()
@@ -28,6 +30,9 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("holders cannot read", (*rig).awaitHolders)
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
+	r.part("left behind", (*rig).leaveBehind)
+	r.part("start", (*rig).startAfterFailedDrain)
+	r.part("delete", (*rig).deleteUndrained)
 }
 
 // eventTexts returns the texts of all events of a kind.
@@ -41,17 +46,26 @@ func (r *rig) eventTexts(kind string) (texts []string) {
 	return texts
 }
 
-// blockTier puts a file in the place of a node's tier.
-func (r *rig) blockTier(node string) (restore func()) {
-	dir := r.TierDir(node)
-	r.check(os.Rename(dir, dir+".aside"))
-	r.check(os.WriteFile(dir, nil, 0o600))
+// blockTiers puts a file in the place of the tiers of some nodes.
+func (r *rig) blockTiers(nodes ...string) (restore func()) {
+	for _, node := range nodes {
+		r.check(os.Rename(r.TierDir(node), r.TierDir(node)+".aside"))
+		r.check(os.WriteFile(r.TierDir(node), nil, 0o600))
+	}
 	return func() {
-		r.check(os.Remove(dir))
-		r.check(os.Rename(dir+".aside", dir))
-		r.until("the tier of "+node, func() bool {
-			n, err := labrun.Ask(r.Context(), r.Lab, api.OperatorClient.GetNode, &api.GetNodeRequest{Name: node})
-			return err == nil && n.GetTier().Usable()
+		for _, node := range nodes {
+			r.check(os.Remove(r.TierDir(node)))
+			r.check(syscall.Rename(r.TierDir(node)+".aside", r.TierDir(node))) // the agent may have made an empty one
+		}
+		usable := time.Now()
+		r.until("the nodes to register their tiers as usable", func() bool {
+			return !slices.ContainsFunc(nodes, func(node string) bool {
+				n, err := labrun.Ask(r.Context(), r.Lab, api.OperatorClient.GetNode, &api.GetNodeRequest{Name: node})
+				if err != nil || !n.GetTier().Usable() {
+					usable = time.Now()
+				}
+				return n.GetLastSeenUnixNs() < usable.UnixNano()
+			})
 		})
 	}
 }
@@ -76,7 +90,7 @@ func (r *rig) rehearseBesideRounds() {
 func (r *rig) avoidUnusableTier() {
 	r.direct()
 	id := r.transient()
-	defer r.blockTier("n1")()
+	defer r.blockTiers("n1")()
 	r.refused(fault.NoSpace, []string{id, "n1", "--from"}, "rollback", r.cluster, "--on", "g1=n1")
 	if r.rollBackTo(id); r.awaitCalm()[0].Node == "n1" {
 		r.Error("the guest is on the node that cannot read its parts")
@@ -87,11 +101,10 @@ func (r *rig) awaitHolders() {
 	r.direct()
 	id := r.transient()
 	for member, partner := range r.tierStatus().GetPartners() {
-		first, second := r.blockTier(member), r.blockTier(partner)
+		restore := r.blockTiers(member, partner)
 		r.refused(fault.Unavailable, []string{id, "may have a copy"}, "rollback", r.cluster)
 		r.refused(fault.Unavailable, []string{id, "may have a copy"}, "checkpoints", "drain", r.cluster)
-		first()
-		second()
+		restore()
 	}
 	r.rollBackTo(id, "--on", "g1=n1")
 }
@@ -134,4 +147,57 @@ func (r *rig) damageBase() {
 	r.awaitEvent(history.Protected, begun)
 	r.must(nil, "cluster", "policy", "set", r.cluster, "--transient", "never")
 	r.rollBackTo(r.transient(), "--eager", "--on", "g1=n1")
+}
+
+// wantDropped checks that exactly one event says that a checkpoint was dropped, and why.
+func (r *rig) wantDropped(id, why string) {
+	r.Helper()
+	other := func(text string) bool { return !strings.HasPrefix(text, id+": ") }
+	told := slices.DeleteFunc(r.eventTexts(history.CheckpointDropped), other)
+	if len(told) != 1 || !strings.Contains(told[0], why) {
+		r.Errorf("events about the drop of %s: %q, want one with %q", id, told, why)
+	}
+}
+
+func (r *rig) leaveBehind() {
+	r.direct()
+	older, newer := r.transient(), r.transient()
+	if told := r.eventTexts(history.CheckpointDropped); len(told) > 0 {
+		r.Errorf("%q, but all checkpoints so far were superseded", told)
+	}
+	r.rollBackTo(older, "--from", older)
+	r.wantDropped(newer, "restarted from")
+}
+
+// stopUndrained stops the cluster with a transient checkpoint whose drains fail.
+func (r *rig) stopUndrained() (id string) {
+	r.direct()
+	id = r.transient()
+	r.arm("n1", string(failpoint.AgentBeforeDrainPart)+"=error")
+	r.must(nil, "cluster", "stop", r.cluster)
+	r.until("a drain to fail", func() bool { return r.tierStatus().GetDrainProblem() != "" })
+	return id
+}
+
+func (r *rig) startAfterFailedDrain() {
+	id := r.stopUndrained()
+	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1")
+	r.wantDropped(id, "afresh")
+
+	id = r.stopUndrained()
+	r.arm("n1", "")
+	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1")
+	r.must(nil, "checkpoints", "verify", id)
+}
+
+func (r *rig) deleteUndrained() {
+	id := r.stopUndrained()
+	r.refused(fault.Internal, []string{id, "--force"}, "cluster", "delete", r.cluster)
+	var deleted struct{ Dropped []string }
+	r.must(&deleted, "cluster", "delete", r.cluster, "--force", "-o", "json")
+	if !slices.Equal(deleted.Dropped, []string{id}) {
+		r.Errorf("%+v, want %s", deleted, id)
+	}
+	r.wantDropped(id, "deleted")
+	r.awaitEmptyTiers()
 }

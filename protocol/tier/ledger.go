@@ -6,6 +6,7 @@ package tier
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 )
@@ -41,6 +42,8 @@ type Ledger struct {
 	Closed   uint64       `json:"closed,omitempty"`
 	Kept     []Checkpoint `json:"kept,omitempty"`    // the oldest first
 	Draining Checkpoint   `json:"draining,omitzero"` // need not be among Kept any more
+	// Dropped are the checkpoints that were given up, until the history has said so.
+	Dropped []Drop `json:"dropped,omitempty"`
 }
 
 // Reasons why a commit is refused.
@@ -82,13 +85,16 @@ func (l Ledger) Direct(epoch uint64) Ledger {
 // Restarted notes an incarnation that has begun in epoch since, from the checkpoint origin (0: none). It keeps only the
 // checkpoints that lead to it.
 func (l Ledger) Restarted(since, origin uint64) Ledger {
+	why := "the guests were started afresh"
+	if origin != 0 {
+		why = fmt.Sprintf("the cluster was restarted from the older checkpoint %d", origin)
+	}
+	l = l.drop(why, func(c Checkpoint) bool { return c.Epoch > origin })
 	if origin == l.Draining.Epoch { // it must outlast a drain that fails
 		l.Kept = l.All()
 	}
-	_, transient := l.Find(origin)
-	l = l.without(func(c Checkpoint) bool { return !transient || c.Epoch > origin })
-	if l.Draining.Epoch > origin {
-		l.Draining = Checkpoint{}
+	if _, transient := l.Find(origin); !transient { // it supersedes the older ones
+		l.Kept = nil
 	}
 	l.Base, l.Closed = 0, max(l.Closed, since)
 	return l
@@ -121,12 +127,12 @@ func (l Ledger) EndDrain(epoch uint64) Ledger {
 	return l
 }
 
-// Damaged removes a checkpoint that cannot be read. Later ones may share the damage, so the next must be a direct one.
+// Damaged removes a checkpoint that is damaged or gone. Later ones may be, too, so the next must be a direct one.
 func (l Ledger) Damaged(epoch uint64) Ledger {
 	if epoch > l.Base {
 		l.Base = 0
 	}
-	return l.EndDrain(epoch).without(func(c Checkpoint) bool { return c.Epoch == epoch })
+	return l.drop("its drain has found it damaged or gone", func(c Checkpoint) bool { return c.Epoch == epoch })
 }
 
 func (l Ledger) without(gone func(Checkpoint) bool) Ledger {

@@ -252,21 +252,31 @@ func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, op
 }
 
 func newClusterDeleteCommand(o *operator) *cobra.Command {
-	return o.Confirms(o.Reads(&cobra.Command{
-		Use:               "delete CLUSTER",
-		Short:             "Delete a stopped cluster and keep its checkpoints",
+	var force bool
+	c := &cobra.Command{
+		Use:   "delete CLUSTER",
+		Short: "Delete a stopped cluster and keep its checkpoints",
+		Long: `Delete a stopped cluster and keep its checkpoints. Its newest transient
+checkpoint is drained first. If that fails, the cluster stays. --force waits
+at most 20 s for the drain, and then deletes the cluster in any case.`,
 		Example:           "  fermata cluster stop demo\n  fermata cluster delete demo",
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
 			return o.call(c.Context(), "delete cluster "+args[0], func(conn *remote.Conn) error {
-				if _, err := conn.DeleteCluster(c.Context(), &api.DeleteClusterRequest{Name: args[0]}); err != nil {
+				reply, err := conn.DeleteCluster(c.Context(), &api.DeleteClusterRequest{Name: args[0], Force: force})
+				if err != nil {
 					return err
 				}
-				return o.Print(view.Deleted{Deleted: args[0]})
+				return o.Print(view.Deleted{Deleted: args[0], Dropped: reply.GetDropped()})
 			})
 		},
-	}), func(args []string) string {
+	}
+	c.Flags().BoolVar(&force, "force", false, "give up undrained transient checkpoints")
+	return o.Confirms(o.Reads(c), func(args []string) string {
+		if force {
+			return "this deletes cluster " + args[0] + " and the transient checkpoints that cannot be drained"
+		}
 		return "this deletes cluster " + args[0] + " but keeps its checkpoints"
 	})
 }

@@ -51,6 +51,7 @@ The kinds of events:
   fenced              the fence command has succeeded, or a node that is back
                       had isolated its guests
   checkpoint-missed   the cluster was busy for a whole interval
+  checkpoint-dropped  a transient checkpoint was given up before its drain
   unprotected         transient checkpoints cannot be taken
   protected           they can be taken again
   damage              a verification or a restart has found damage

@@ -348,10 +348,15 @@ func section(w io.Writer, rows interface{ Write(io.Writer) error }) error {
 type Deleted struct {
 	Deleted    string  `json:"deleted"`
 	FreedBytes *uint64 `json:"freed_bytes,omitempty"` // checkpoints only
+
+	Dropped []string `json:"dropped,omitempty"` // transient checkpoints that were given up with a cluster
 }
 
 // WriteTable writes one line.
 func (d Deleted) WriteTable(w io.Writer) error {
+	if len(d.Dropped) > 0 {
+		d.Deleted += " and its transient checkpoints " + strings.Join(d.Dropped, ", ")
+	}
 	line := []string{"deleted " + d.Deleted}
 	if d.FreedBytes != nil {
 		line = append(line, render.Bytes(*d.FreedBytes)+" freed")

@@ -12,6 +12,8 @@ import (
 type truth struct {
 	cuts map[uint64]*cut
 	head uint64 // the newest committed checkpoint that leads to the guests' state; 0: none
+
+	listed []tier.Checkpoint // by the ledger, at the last check
 }
 
 // cut is a round, whatever its outcome.
@@ -136,6 +138,18 @@ func (w *world) checkLedger() {
 		}
 	}
 	w.checkHead()
+	w.checkDrops()
+}
+
+// checkDrops looks at the checkpoints that have left the ledger in the last step.
+func (w *world) checkDrops() {
+	for _, k := range w.truth.listed {
+		noted := slices.ContainsFunc(w.cluster.Tier.Dropped, func(d tier.Drop) bool { return d.Epoch == k.Epoch })
+		if !w.exists(k.Epoch) && !noted && w.truth.head <= k.Epoch && !w.truth.cuts[k.Epoch].deleted {
+			w.violate("T8", "@%d is given up in silence", k.Epoch)
+		}
+	}
+	w.truth.listed = slices.AppendSeq(w.truth.listed[:0], w.listed)
 }
 
 func (w *world) checkHead() {

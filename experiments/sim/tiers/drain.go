@@ -49,7 +49,7 @@ func (l *leader) tendTiers() {
 		l.drainAt = l.now + l.plan.DrainEvery
 		l.drain()
 	case leaves && len(record.Partners) > 0:
-		*record = store.Tier{Ledger: tier.Ledger{Closed: l.cluster.Epoch}}
+		*record = store.Tier{Ledger: record.Emptied(l.cluster.Epoch, "stopped")}
 	}
 }
 

@@ -1,0 +1,32 @@
+package tier
+
+import "slices"
+
+// Drop says that a checkpoint was given up although no newer one has its work. It is stored in the same transaction,
+// so that a leader which dies cannot take the news with it.
+type Drop struct {
+	Epoch uint64 `json:"epoch"`
+	Why   string `json:"why"`
+}
+
+// drop is the only way in which a checkpoint leaves the ledger without being superseded.
+func (l Ledger) drop(why string, gone func(Checkpoint) bool) Ledger {
+	for _, c := range l.All() {
+		if gone(c) {
+			l = l.EndDrain(c.Epoch)
+			l.Dropped = append(slices.Clip(l.Dropped), Drop{c.Epoch, why})
+		}
+	}
+	return l.without(gone)
+}
+
+// Emptied gives up the checkpoints that a cluster still has when it leaves the tiers. last is its newest epoch.
+func (l Ledger) Emptied(last uint64, why string) Ledger {
+	return Ledger{Closed: max(l.Closed, last), Dropped: l.drop(why, func(Checkpoint) bool { return true }).Dropped}
+}
+
+// Announced forgets drops that are in the history.
+func (l Ledger) Announced(told []Drop) Ledger {
+	l.Dropped = slices.DeleteFunc(slices.Clone(l.Dropped), func(d Drop) bool { return slices.Contains(told, d) })
+	return l
+}
