@@ -26,8 +26,12 @@ func serverOptions(id *identity.Identity) []grpc.ServerOption {
 	return opts
 }
 
-func (s *nodeServer) Describe(ctx context.Context, _ *api.DescribeRequest) (*api.NodeInfo, error) {
-	return s.agent.Status(ctx)
+func (s *nodeServer) Describe(ctx context.Context, req *api.DescribeRequest) (*api.NodeInfo, error) {
+	info, err := s.agent.Status(ctx)
+	if err == nil && req.GetRoundOf() != "" {
+		info.NewestRound, err = s.agent.newestRound(req.GetRoundOf())
+	}
+	return info, err
 }
 
 func (s *nodeServer) CheckGuests(req *api.CheckGuestsRequest, stream grpc.ServerStreamingServer[api.CheckGuestsUpdate]) error {

@@ -2,8 +2,11 @@ package nodeagent
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 
 	"fermata/protocol/api"
+	"fermata/protocol/round"
 )
 
 // reading implements tier.Config.Reading.
@@ -44,4 +47,17 @@ func (a *Agent) trimTier(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// newestRound returns the epoch up to which the node refuses the rounds of a cluster, or 0.
+func (a *Agent) newestRound(cluster string) (uint64, error) {
+	records, err := a.host.Journal.Rounds()
+	if err != nil || records[cluster] == nil {
+		return 0, err
+	}
+	var j round.Journal
+	if err := json.Unmarshal(records[cluster], &j); err != nil {
+		return 0, fmt.Errorf("round of cluster %s in the journal: %w", cluster, err)
+	}
+	return uint64(j.Epoch), nil
 }

@@ -14,7 +14,7 @@ func (l *Leader) Incarnation(cluster string, epoch uint64) deploy.Incarnation {
 	return deploy.Incarnation{Cluster: cluster, Epoch: epoch, Fence: l.Term.Fence().API()}
 }
 
-// unusedEpoch returns an epoch that is not in use in the repository or by any guest in the
+// unusedEpoch returns an epoch that is not in use in the repository or by any guest or tier in the
 // inventory (nil: none). The store may have used it already.
 func (l *Leader) unusedEpoch(ctx context.Context, cluster string, seen inventory.Nodes) (uint64, error) {
 	last, err := l.Archive.LastEpoch(ctx, cluster)
@@ -23,6 +23,9 @@ func (l *Leader) unusedEpoch(ctx context.Context, cluster string, seen inventory
 	}
 	for _, g := range seen.Guests(cluster) {
 		last = max(last, g.GetEpoch())
+	}
+	for _, v := range seen {
+		last = max(last, v.Info.GetTier().GetNewest()[cluster])
 	}
 	if err := store.CheckEpoch(cluster, last); err != nil {
 		return 0, fmt.Errorf("choose an epoch for cluster %s: %w", cluster, err)

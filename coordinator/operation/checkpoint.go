@@ -137,6 +137,11 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 		return err
 	}
 	c.infos = infos
+	if c.Tiers != nil && slices.ContainsFunc(infos, func(n *api.NodeInfo) bool { return n.GetTier() != nil }) {
+		if err := c.Tiers.CatchUp(ctx, c.cluster, infos); err != nil {
+			return fmt.Errorf("choose an epoch for cluster %s: %w", c.cluster.Name, err)
+		}
+	}
 	c.off, c.memory = status.KnownOff(c.cluster, infos), mostMemory(c.cluster.Name, infos)
 	c.full = schedule.ReadsAll(c.cluster) || c.options.Full || c.options.Audit || c.options.Mode == round.ModeStop
 	c.estimate = schedule.Cost(c.cluster, c.spec, c.full)

@@ -81,6 +81,7 @@ func (t *Tiers) leave(ctx context.Context, c store.Cluster, why string, check fu
 	} else if err != nil {
 		return err
 	}
+	t.caughtUp.Delete(cluster)
 	if err := t.Announce(ctx, cluster); err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type Tiers struct {
 
 	mu    sync.Mutex
 	turns map[post]chan struct{} // closed when the turn ends; guarded by mu
+
+	caughtUp sync.Map // has the names of clusters; see CatchUp
 }
 
 // Round is the text of the work of an automatic transient checkpoint; see term.Work.

@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,6 +32,7 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
 	r.part("left behind", (*rig).leaveBehind)
+	r.part("etcd restored", (*rig).restoreEtcd)
 	r.part("start", (*rig).startAfterFailedDrain)
 	r.part("delete", (*rig).deleteUndrained)
 }
@@ -200,4 +202,34 @@ func (r *rig) deleteUndrained() {
 	}
 	r.wantDropped(id, "deleted")
 	r.awaitEmptyTiers()
+}
+
+// withoutCoordinator runs a script in the lab's directory while the coordinator and its etcd are down.
+func (r *rig) withoutCoordinator(script string) {
+	pid, err := r.CoordinatorPID()
+	r.check(err)
+	heal, err := r.Lose(pid)
+	r.check(err)
+	r.check(errors.Join(run(r.Context(), "sh", "-ec", `cd "$0"; `+script, r.Dir), heal()))
+	begun := time.Now()
+	r.until("the nodes to register again", func() bool {
+		all, err := labrun.Ask(r.Context(), r.Lab, api.OperatorClient.ListNodes, &api.ListNodesRequest{})
+		absent := func(n *api.NodeInfo) bool { return n.GetLastSeenUnixNs() < begun.UnixNano() }
+		return err == nil && !slices.ContainsFunc(all.GetNodes(), absent)
+	})
+}
+
+func (r *rig) restoreEtcd() {
+	r.direct()
+	r.withoutCoordinator("cp -a etcd snapshot")
+	r.transient()
+	r.arm("n1", string(failpoint.AgentBeforePersist)+"=error")
+	for range 3 { // these leave no trace in the tiers either
+		if _, err := r.take("checkpoint", "--transient"); err == nil {
+			r.Fatal("the round has not failed")
+		}
+	}
+	r.arm("n1", "")
+	r.withoutCoordinator("rm -r etcd; mv snapshot etcd")
+	r.direct()
 }
