@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"fermata/coordinator/history"
@@ -44,11 +45,12 @@ type protector struct {
 	*Keeper
 	cluster string
 
-	incarnation uint64    // to which the fields below belong
-	last        time.Time // when the latest checkpoint was due
-	retry       time.Time // when to try again; zero: the latest attempt has succeeded
-	failures    int       // in a row
-	direct      bool      // the latest checkpoint was a direct one
+	incarnation uint64         // to which the fields below belong
+	last        time.Time      // when the latest checkpoint was due
+	retry       time.Time      // when to try again; zero: the latest attempt has succeeded
+	failures    int            // in a row
+	direct      bool           // the latest checkpoint was a direct one
+	braked      *store.Cluster // the record whose brake has set retry, if one has
 }
 
 // look takes a checkpoint if one is due, and returns when to look again.
@@ -68,6 +70,9 @@ func (p *protector) look(ctx context.Context) (next time.Time, err error) {
 	if p.incarnation != c.Since {
 		*p = protector{Keeper: p.Keeper, cluster: p.cluster, incarnation: c.Since}
 	}
+	if was := p.braked; was != nil && (c.Tier.Brake.Pause == 0 || !c.Checkpoints.Last.Equal(was.Checkpoints.Last)) {
+		p.retry = now // the policy has changed, or the tiers have room again
+	}
 	every := schedule.TransientInterval(s.Policies.Checkpoint, c, now)
 	if next = p.due(every); now.Before(next) {
 		return next, nil
@@ -75,7 +80,7 @@ func (p *protector) look(ctx context.Context) (next time.Time, err error) {
 	if p.last = next; now.Sub(next) > every || !p.retry.IsZero() { // a short delay is made up for, to keep the rate
 		p.last = now
 	}
-	err = p.take(ctx, c, every)
+	err = p.take(ctx, c, s, every)
 	return p.due(every), err
 }
 
@@ -87,10 +92,25 @@ func (p *protector) due(every time.Duration) time.Time {
 }
 
 // take takes a transient checkpoint, or else a direct one.
-func (p *protector) take(ctx context.Context, c store.Cluster, every time.Duration) error {
+func (p *protector) take(ctx context.Context, c store.Cluster, s *spec.Spec, every time.Duration) error {
+	wait, brake := schedule.Early(s, c, p.Clock.Now())
+	allowed := p.Clock.Now().Add(wait)
 	err := p.Transients.TakeTransient(ctx, p.cluster)
 	again := p.direct
-	if p.direct = errors.Is(err, operation.ErrDirect); p.direct {
+	p.direct, p.braked = errors.Is(err, operation.ErrDirect), nil
+	// After a start, and after other rare events, the guests need one direct checkpoint to build on.
+	early := p.direct && (again || fault.ClassOf(err) == fault.NoSpace)
+	if early {
+		why := fmt.Errorf("only stable checkpoints can be taken: %w", errors.Unwrap(err))
+		if err := p.unprotected(ctx, &c, why); err != nil {
+			return err
+		}
+		if wait > 0 { // further rounds would only fill the tiers, which other clusters need, too
+			p.retry, p.braked = allowed, &c
+			return nil
+		}
+	}
+	if p.direct {
 		p.Logger.Info("a checkpoint falls through to the repository", "cluster", p.cluster, "reason", errors.Unwrap(err))
 		err = p.Operations.TakeAutomatic(ctx, p.cluster)
 	}
@@ -105,10 +125,16 @@ func (p *protector) take(ctx context.Context, c store.Cluster, every time.Durati
 		p.retry, p.direct = now.Add(min(every, busyRetry)), false
 	case err != nil:
 		p.retry = now.Add(min(failureRetry<<min(p.failures, 8)-failureRetry, turnRetry))
-		p.failures++
-		return p.unprotected(ctx, c, err)
-	case p.direct && again:
-		p.failures, p.retry = 0, now.Add(max(every, directRest))
+		p.failures, p.direct = p.failures+1, again
+		return p.unprotected(ctx, &c, err)
+	case early:
+		if p.failures, brake.Last = 0, now.Round(0); again {
+			p.retry = now.Add(max(every, directRest))
+		}
+		return p.update(ctx, p.cluster, func(c *store.Cluster) error {
+			c.Tier.Brake = brake
+			return nil
+		})
 	case p.direct:
 		p.failures = 0
 	default:
@@ -119,9 +145,9 @@ func (p *protector) take(ctx context.Context, c store.Cluster, every time.Durati
 	return nil
 }
 
-// unprotected records why no checkpoint could be taken. If a partner is lost and there is no other, the newest
-// checkpoint has only one copy, so it is drained.
-func (p *protector) unprotected(ctx context.Context, c store.Cluster, cause error) error {
+// unprotected records, also in c, why no checkpoint could be taken. If a partner is lost and there is no other,
+// the newest checkpoint has only one copy, so it is drained.
+func (p *protector) unprotected(ctx context.Context, c *store.Cluster, cause error) error {
 	why := store.ClipReason(text.OneLine(cause))
 	if c.Tier.Unprotected == "" {
 		p.Logger.Warn("the cluster is unprotected", "cluster", p.cluster, "reason", why)
@@ -131,7 +157,7 @@ func (p *protector) unprotected(ctx context.Context, c store.Cluster, cause erro
 	if why == c.Tier.Unprotected && !urgent {
 		return nil
 	}
-	if urgent {
+	if c.Tier.Unprotected = why; urgent {
 		defer p.wakeUp(post{p.cluster, checkpointDuty})
 	}
 	return p.update(ctx, p.cluster, func(now *store.Cluster) error {

@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/tier"
 )
 
 // automatic describes an operation that no operator has asked for.
@@ -154,7 +155,7 @@ func (r *Runner) SetSchedule(ctx context.Context, cluster string, schedule spec.
 	}
 	return r.setPolicy(ctx, cluster, text, func(c *store.Cluster) (err error) {
 		c.Spec, err = spec.WithSchedule(c.Spec, schedule)
-		c.Checkpoints = c.Checkpoints.Forgiven() // the reason for failures may be gone
+		c.Checkpoints, c.Tier.Brake = c.Checkpoints.Forgiven(), tier.Brake{} // the reason for failures may be gone
 		return err
 	})
 }

@@ -97,6 +97,9 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 	}
 	outcome := &tiers.Outcome{Tiers: c.Tiers, Taken: c.about(epoch), Skew: c.skew(), Base: ledger.Base, Partners: partners}
 	outcome.Taken.Estimate = c.cluster.Tier.Cost
+	if c.routine {
+		outcome.Scheduled = c.spec
+	}
 	job := c.job(epoch)
 	job.Store, job.Outcome = outcome, outcome
 	job.Transient = func(node string) *api.TransientRound {

@@ -5,6 +5,8 @@ import (
 
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/protocol/outside"
+	"fermata/protocol/tier"
 )
 
 const (
@@ -55,4 +57,16 @@ func withUndrained(e store.Estimate, c store.Cluster) store.Estimate {
 		e.Mean += time.Duration(max(presumed, measured))
 	}
 	return e
+}
+
+// Early decides about a stable checkpoint that the tiers of a cluster need ahead of its schedule. It returns how long
+// that has to wait, or else the brake for the next one. Frames that are held for the next checkpoint cannot wait.
+func Early(s *spec.Spec, c store.Cluster, now time.Time) (wait time.Duration, next tier.Brake) {
+	if s.Has(outside.HoldReplicated) && !s.Has(outside.Hold) {
+		return 0, tier.Brake{}
+	}
+	if wait = c.Tier.Brake.Left(now); wait > 0 {
+		return wait, c.Tier.Brake
+	}
+	return 0, c.Tier.Brake.Applied(now.Round(0), IntervalOf(s.Policies.Checkpoint, c, now))
 }

@@ -5,6 +5,7 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/fencing"
+	"fermata/protocol/tier"
 )
 
 // Lineage says where the state of a cluster's present incarnation comes from.
@@ -158,6 +159,7 @@ func (c *Cluster) Raised(automatic bool, now time.Time) {
 	c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, now
 	c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
 	c.Tier.Ledger, c.Tier.Unprotected = c.Tier.Restarted(c.Since, c.Lineage.Origin), ""
+	c.Tier.Brake = tier.Brake{}
 	if !automatic {
 		c.Recovery = Recovery{}
 	}

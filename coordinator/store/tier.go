@@ -15,6 +15,7 @@ type Tier struct {
 	Partners map[string]string `json:"partners,omitempty"` // of the members of the newest round
 	Cost     time.Duration     `json:"cost_ns,omitempty"`  // until one is replicated, averaged over the latest ones
 	Urgent   bool              `json:"urgent,omitempty"`   // a drain is due before its time
+	Brake    tier.Brake        `json:"brake,omitzero"`
 
 	Unprotected  string `json:"unprotected,omitempty"` // why the latest round has failed, or could not begin
 	DrainProblem string `json:"drain_problem,omitempty"`

@@ -211,6 +211,9 @@ func (t *Tiers) drained(ctx context.Context, cluster string, k tier.Checkpoint, 
 		if c.Tier.Draining.Epoch == k.Epoch && k.Begun.After(c.Checkpoints.Last) {
 			c.Checkpoints = c.Checkpoints.Taken(k.Begun, took)
 		}
+		if c.Tier.Urgent {
+			c.Tier.Brake.Last = t.Clock.Now().Round(0)
+		}
 		c.Tier.Ledger, c.Tier.Urgent, c.Tier.DrainProblem = c.Tier.Drained(k.Epoch), false, ""
 		return nil
 	})

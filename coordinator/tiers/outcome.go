@@ -10,8 +10,11 @@ import (
 	"fermata/coordinator/archive"
 	"fermata/coordinator/record"
 	"fermata/coordinator/rounds"
+	"fermata/coordinator/schedule"
+	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/imageio/manifest"
+	"fermata/imageio/pack"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -30,6 +33,8 @@ type Outcome struct {
 	Skew     time.Duration // see archive.Archive.Outcome
 	Base     uint64
 	Partners map[string]*api.TierHolder
+	// Scheduled is the specification whose schedule has asked for the round; nil: an operator has, and sets the pace.
+	Scheduled *spec.Spec
 
 	manifest *manifest.Manifest
 	wakes    bool // the keeper has something new to do
@@ -61,8 +66,7 @@ func (o *Outcome) Commit(ctx context.Context, e rounds.Evidence) (_ round.Outcom
 	for _, image := range e.Images {
 		k.TierBytes += image.GetTierBytes()
 	}
-	crowded := slices.ContainsFunc(e.Images, (*api.NodeImage).GetCrowded)
-	err = o.Tiers.update(ctx, t.Cluster, func(c *store.Cluster) error { return o.commit(&c.Tier, k, crowded) })
+	err = o.Tiers.update(ctx, t.Cluster, func(c *store.Cluster) error { return o.commit(c, k, e.Images) })
 	switch {
 	case err == nil:
 		if o.wakes {
@@ -75,12 +79,19 @@ func (o *Outcome) Commit(ctx context.Context, e rounds.Evidence) (_ round.Outcom
 	return round.OutcomeNone, fmt.Errorf("%w: %w", rounds.ErrUnheard, err)
 }
 
-func (o *Outcome) commit(now *store.Tier, k tier.Checkpoint, crowded bool) (err error) {
+func (o *Outcome) commit(c *store.Cluster, k tier.Checkpoint, images []*api.NodeImage) (err error) {
+	now := &c.Tier
 	if now.Ledger, err = now.Commit(k); err != nil {
 		return err
 	}
+	crowded := slices.ContainsFunc(images, (*api.NodeImage).GetCrowded)
 	// The checkpoints on an older base still hold the room that the last drain has made.
 	urgent := crowded && !now.Urgent && now.Draining.Epoch == 0 && now.Kept[0].Base == k.Base
+	if urgent && o.Scheduled != nil && !slices.ContainsFunc(images, fragmented) {
+		var wait time.Duration
+		wait, now.Brake = schedule.Early(o.Scheduled, *c, o.Tiers.Clock.Now())
+		urgent = wait == 0
+	}
 	now.Urgent, now.Unprotected = now.Urgent || urgent, ""
 	o.wakes = o.wakes || urgent || len(now.Partners) == 0
 	if now.Cost == 0 {
@@ -91,6 +102,17 @@ func (o *Outcome) commit(now *store.Tier, k tier.Checkpoint, crowded bool) (err 
 		now.Partners[member] = partner.GetNode()
 	}
 	return nil
+}
+
+// fragmented reports whether a part has so many packs that rounds would get ever slower without a drain.
+func fragmented(image *api.NodeImage) bool {
+	count := 0
+	for _, name := range image.GetPacks() {
+		if id, err := pack.ParseID(name); err == nil && id.Transient() {
+			count++
+		}
+	}
+	return count > tier.ManyPacks
 }
 
 // Abort implements rounds.OutcomeStore.

@@ -103,7 +103,7 @@ func (src *Source) Replicate(ctx context.Context, epoch uint64, t round.Transien
 	for _, id := range p.packs {
 		src.sent[id] = true
 	}
-	image.Crowded = reply.GetCrowded() || src.store.crowded() || len(p.packs) > manyPacks
+	image.Crowded = reply.GetCrowded() || src.store.crowded() || len(p.packs) > rules.ManyPacks
 	return nil
 }
 

@@ -23,10 +23,6 @@ import (
 	rules "fermata/protocol/tier"
 )
 
-// manyPacks is the number of packs from which a part asks for a drain. Each round lists them all, and a restart reads
-// their trailers.
-const manyPacks = 1024
-
 // Config holds what a Store needs. All fields but Identity, Settings and Room are required.
 type Config struct {
 	Settings
