@@ -43,7 +43,7 @@ func (c *Coordinator) transient(ctx context.Context, cluster string) (all []*api
 		c.log.Warn("cannot list transient checkpoints", "error", err)
 	}
 	for _, rec := range records {
-		for _, k := range rec.Tier.Kept {
+		for _, k := range rec.Tier.All() {
 			all = append(all, tiers.Describe(rec.Name, k))
 		}
 	}

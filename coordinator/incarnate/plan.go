@@ -55,6 +55,7 @@ type Order struct {
 	Memory    api.MemoryLoading // for the nodes; see deploy.Incarnation
 	Copies    bool              // the guests learn that they are copies, and draw new random numbers
 	Automatic bool              // it is a recovery, which no operator has asked for
+	FallsBack bool              // the next recovery may pass over its checkpoint; see tier.Ledger.Recovered
 	Progress  func(*api.Event)
 }
 

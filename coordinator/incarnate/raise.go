@@ -258,7 +258,9 @@ func (r *Raise) Succeed() error {
 		return err
 	}
 	return r.Term.End(r.Into, r.op, func(c *store.Cluster) error {
-		c.Raised(r.Automatic, r.Clock.Now())
+		if c.Raised(r.Automatic, r.Clock.Now()); r.FallsBack {
+			c.Tier.Ledger = c.Tier.Recovered()
+		}
 		c.Completed = c.Completed.With(store.Completion{ID: r.op, Checkpoint: c.Lineage.Origin})
 		return store.Settle(api.ClusterState_CLUSTER_STATE_RUNNING, "")(c)
 	})

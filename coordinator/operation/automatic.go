@@ -29,7 +29,7 @@ func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 	if err != nil {
 		return err
 	}
-	o.up.Automatic, o.search.doomed = true, r.doomed(failed)
+	o.up.Automatic, o.up.FallsBack, o.search.doomed = true, fallsBack(failed), r.doomed(failed)
 	result, err := r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
 		restart: o, holds: func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending },
 	})

@@ -46,13 +46,19 @@ func (s *search) passOver() {
 		manifest.Round{Cluster: s.cluster, Epoch: s.doomed}))
 }
 
-// doomed returns the checkpoint from which the last recovery has restarted a cluster, if that seems to contain the
-// cause of the failure, and otherwise 0. Transient checkpoints follow each other so closely that this is likely.
-// A cluster whose frames wait until they are durable has been promised that no recovery undoes them.
-func (r *Runner) doomed(c store.Cluster) uint64 {
+// fallsBack reports whether a recovery may pass over the checkpoint of the one before. Transient checkpoints follow
+// each other so closely that the newest is likely to contain the cause of a failure. A cluster whose frames wait until
+// they are durable has been promised that no recovery undoes them.
+func fallsBack(c store.Cluster) bool {
 	s, err := spec.Stored(c.Name, c.Spec)
+	return err == nil && s.Policies.Checkpoint.Transient != spec.Never && !s.Has(outside.Hold)
+}
+
+// doomed returns the checkpoint from which the last recovery has restarted a cluster, if that seems to contain the
+// cause of the failure, and otherwise 0.
+func (r *Runner) doomed(c store.Cluster) uint64 {
 	lost := slices.ContainsFunc(c.AssignedNodes(), func(node string) bool { return r.Nodes.Lost(node) != nil })
-	if err != nil || s.Policies.Checkpoint.Transient == spec.Never || s.Has(outside.Hold) || lost ||
+	if !fallsBack(c) || lost ||
 		c.Recovery.Attempts == 0 || c.Lineage.Begun.IsZero() || c.Recovery.Noticed.Sub(c.Lineage.Begun) > crashesAgain {
 		return 0
 	}

@@ -109,6 +109,9 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 		}
 	}
 	err = c.Rounds.Run(c.Term.Context(), ctx, job)
+	if errors.Is(err, tier.ErrDraining) {
+		return nil, fallThrough{tier.ErrDraining}
+	}
 	switch fault.ClassOf(err) {
 	case fault.NoSpace, fault.Mismatch, fault.Corrupt:
 		return nil, fallThrough{err}

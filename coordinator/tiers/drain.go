@@ -40,6 +40,9 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 		return nil, err
 	}
 	wanted, _ := asked.Tier.Newest()
+	if by == history.Automatic && asked.State == api.ClusterState_CLUSTER_STATE_RUNNING && asked.Tier.Draining.Epoch != 0 {
+		wanted = asked.Tier.Draining // the schedule decides about the next one
+	}
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
 		return nil, fault.New(fault.NotFound, "cluster %s has %w that is newer than its stable ones", cluster, ErrNothing)
 	}
@@ -240,7 +243,7 @@ func (t *Tiers) failed(ctx context.Context, cluster string, k tier.Checkpoint, c
 		if damaged {
 			c.Tier.Ledger = c.Tier.Damaged(k.Epoch)
 		} else if abandons {
-			c.Tier.Ledger = c.Tier.EndDrain(k.Epoch)
+			c.Tier.Ledger = c.Tier.Abandoned(k.Epoch)
 		}
 		return nil
 	})

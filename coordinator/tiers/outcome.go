@@ -73,7 +73,7 @@ func (o *Outcome) Commit(ctx context.Context, e rounds.Evidence) (_ round.Outcom
 			o.Tiers.Wake(t.Cluster)
 		}
 		return round.Committed, nil
-	case errors.Is(err, tier.ErrClosed), errors.Is(err, tier.ErrRebased):
+	case errors.Is(err, tier.ErrClosed), errors.Is(err, tier.ErrRebased), errors.Is(err, tier.ErrDraining):
 		return round.OutcomeNone, fault.Wrap(fault.Aborted, err, "")
 	}
 	return round.OutcomeNone, fmt.Errorf("%w: %w", rounds.ErrUnheard, err)

@@ -31,6 +31,7 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("holders cannot read", (*rig).awaitHolders)
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
+	r.part("label", (*rig).keepLabelled)
 	r.part("left behind", (*rig).leaveBehind)
 	r.part("etcd restored", (*rig).restoreEtcd)
 	r.part("start", (*rig).startAfterFailedDrain)
@@ -232,4 +233,18 @@ func (r *rig) restoreEtcd() {
 	r.arm("n1", "")
 	r.withoutCoordinator("rm -r etcd; mv snapshot etcd")
 	r.direct()
+}
+
+func (r *rig) keepLabelled() {
+	r.direct()
+	labelled := []string{"checkpoint", "--transient", "--label", "x"}
+	r.arm("n1", string(failpoint.AgentBeforeDrainPart)+"=hold("+filepath.Join(r.Dir, "held")+")@1")
+	begun, id := time.Now(), r.taken(api.LevelTransient, labelled...)
+	r.taken(api.LevelName(""), labelled...) // because the drain is not free
+	if !slices.Contains(r.checkpointIDs(), id) {
+		r.Errorf("%s is not listed during its drain", id)
+	}
+	r.until("the drain", func() bool { return os.Remove(filepath.Join(r.Dir, "held")) == nil })
+	r.awaitEvent(history.DrainCheckpoint+history.Done, begun)
+	r.must(nil, "checkpoints", "verify", id)
 }

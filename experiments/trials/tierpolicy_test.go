@@ -68,12 +68,13 @@ func (r *rig) crashTwice() {
 		return r.awaitEvent(history.Recovery+history.Done, begun).Operation.CheckpointID
 	}
 	r.must(nil, "cluster", "policy", "set", r.cluster, "--transient", "24h", "--every", "never")
-	doomed := r.transient()
+	before, doomed := r.transient(), r.transient()
 	if from := crash(); from != doomed {
 		r.Errorf("the first recovery is from %s, want %s", from, doomed)
 	}
-	if from := crash(); r.epochOf(from) >= r.epochOf(doomed) {
-		r.Errorf("the second recovery is from %s, want a checkpoint before %s", from, doomed)
+	r.direct()
+	if from := crash(); from != before {
+		r.Errorf("the second recovery is from %s, want %s", from, before)
 	}
 }
 

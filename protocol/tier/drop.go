@@ -20,6 +20,12 @@ func (l Ledger) drop(why string, gone func(Checkpoint) bool) Ledger {
 	return l.without(gone)
 }
 
+// Abandoned ends the failing drain of a checkpoint that has been superseded. One with a label was meant to stay.
+func (l Ledger) Abandoned(epoch uint64) Ledger {
+	return l.drop("its drain has failed", func(c Checkpoint) bool { return c.Epoch == epoch && c.Label != "" }).
+		EndDrain(epoch)
+}
+
 // Emptied gives up the checkpoints that a cluster still has when it leaves the tiers. last is its newest epoch.
 func (l Ledger) Emptied(last uint64, why string) Ledger {
 	return Ledger{Closed: max(l.Closed, last), Dropped: l.drop(why, func(Checkpoint) bool { return true }).Dropped}

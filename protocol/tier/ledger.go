@@ -48,11 +48,13 @@ type Ledger struct {
 
 // Reasons why a commit is refused.
 var (
-	ErrClosed  = errors.New("the round was aborted or overtaken")
-	ErrRebased = errors.New("the stable checkpoint on which the round builds has been superseded") // and may be deleted
+	ErrClosed   = errors.New("the round was aborted or overtaken")
+	ErrRebased  = errors.New("the stable checkpoint on which the round builds has been superseded") // and may be deleted
+	ErrDraining = errors.New("it has a label, and cannot be drained while another checkpoint is")
 )
 
-// Commit adds a checkpoint whose parts are all on two nodes.
+// Commit adds a checkpoint whose parts are all on two nodes. Somebody wants to return to one with a label, so its
+// drain begins before newer ones can replace it.
 func (l Ledger) Commit(c Checkpoint) (Ledger, error) {
 	if _, known := l.Find(c.Epoch); known {
 		return l, nil
@@ -62,6 +64,10 @@ func (l Ledger) Commit(c Checkpoint) (Ledger, error) {
 		return l, ErrClosed
 	case c.Base != l.Base:
 		return l, ErrRebased
+	case c.Label != "" && l.Draining.Epoch != 0:
+		return l, ErrDraining
+	case c.Label != "":
+		l.Draining = c
 	}
 	l.Closed, l.Kept = c.Epoch, append(slices.Clone(l.Kept), c)
 	l.Kept = l.Kept[max(len(l.Kept)-MaxKept, 0):]
@@ -104,6 +110,15 @@ func (l Ledger) Restarted(since, origin uint64) Ledger {
 func (l Ledger) BeginDrain() Ledger {
 	if l.Draining.Epoch == 0 {
 		l.Draining, _ = l.Newest()
+	}
+	return l
+}
+
+// Recovered follows Restarted after a failure. The origin may contain its cause, and the next direct checkpoint
+// supersedes all that are kept. So the one before the origin is drained, unless another drain has begun.
+func (l Ledger) Recovered() Ledger {
+	if n := len(l.Kept); n > 1 && l.Draining.Epoch == 0 {
+		l.Draining = l.Kept[n-2]
 	}
 	return l
 }

@@ -57,7 +57,8 @@ as 90s. A time without a zone is local. If earlier checkpoints suggest that this
 one may not be durable by then, it is not begun, and the exit status is 12.
 
 --transient returns as soon as the checkpoint is in the tiers of two nodes. If
-they cannot take it, it is a stable one, and the report says why.
+they cannot take it, it is a stable one, and the report says why. With --label,
+its drain begins at once, so that newer ones do not replace it.
 
 With --wait=false, the command prints the operation as soon as it has begun.
 Give its ID to "fermata operations wait".`,

@@ -69,7 +69,7 @@ func (l *leader) drain() {
 	case errors.Is(err, errCorrupt):
 		record.Ledger = record.Damaged(k.Epoch)
 	case !kept && (record.Base > k.Epoch || l.cluster.Since > k.Epoch):
-		record.Ledger = record.EndDrain(k.Epoch)
+		record.Ledger = record.Abandoned(k.Epoch)
 	}
 	l.Logf("the drain of @%d has ended: %v", k.Epoch, err)
 }

@@ -31,6 +31,7 @@ func (l *leader) recover() {
 		checkChoice(epoch)
 		err := l.restart(epoch)
 		if err == nil {
+			l.cluster.Tier.Ledger = l.cluster.Tier.Recovered()
 			return
 		}
 		l.Logf("skips @%d: %q", epoch, err)
