@@ -35,10 +35,16 @@ func (s *nodeServer) Describe(ctx context.Context, req *api.DescribeRequest) (*a
 }
 
 func (s *nodeServer) CheckGuests(req *api.CheckGuestsRequest, stream grpc.ServerStreamingServer[api.CheckGuestsUpdate]) error {
+	if err := s.agent.checkStateDir(); err != nil {
+		return err
+	}
 	return s.agent.keeper.Check(stream.Context(), req, stream.Send)
 }
 
 func (s *nodeServer) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStreamingServer[api.CreateGuestsUpdate]) error {
+	if err := s.agent.checkStateDir(); err != nil {
+		return err
+	}
 	return s.agent.keeper.Create(stream.Context(), req, s.agent.observer.Creating(timeline.Serving(stream.Context()), stream.Send))
 }
 
