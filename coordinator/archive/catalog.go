@@ -92,7 +92,7 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 // Intact returns the manifest of a checkpoint after checking that its packs, or others with
 // the same contents, exist and have a readable index. It does not read the pages, but it
 // refuses a checkpoint in which a verification found lost pages. If those were read errors, it verifies the
-// checkpoint again.
+// checkpoint again; see Lost.
 func (a *Archive) Intact(ctx context.Context, cluster string, epoch uint64) (*manifest.Manifest, error) {
 	return a.intact(ctx, cluster, epoch, true)
 }
@@ -112,11 +112,11 @@ func (a *Archive) intact(ctx context.Context, cluster string, epoch uint64, open
 		known, err = a.storage(ctx).KnownDamage(ctx, cluster, epoch)
 	}
 	if known != nil && known.MayHavePassed() {
-		report, err := a.Verify(ctx, cluster, epoch, nil)
+		lost, err := a.Lost(ctx, cluster, epoch, nil)
 		if err != nil {
 			return nil, err
 		}
-		if !slices.ContainsFunc(report.GetDamage(), func(d *api.Damage) bool { return len(d.GetGuests()) > 0 }) {
+		if !lost {
 			known = nil
 		}
 	}

@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -23,16 +24,28 @@ func (a *Archive) Finished(
 	if err != nil {
 		return c, fmt.Errorf("list checkpoints: %w", err)
 	}
-	entries = slices.DeleteFunc(entries, func(e repository.Entry) bool { return !e.Intact() || !continues(e.Epoch) })
+	entries = slices.DeleteFunc(entries, func(e repository.Entry) bool {
+		lost := errors.Is(e.Err, repository.ErrCorrupt) || e.Damage != nil && !e.Damage.MayHavePassed()
+		return lost || errors.Is(e.Err, repository.ErrNewerFormat) || !continues(e.Epoch)
+	})
 	if len(entries) == 0 {
 		return c, nil
 	}
-	m := slices.MaxFunc(entries, func(a, b repository.Entry) int { return cmp.Compare(a.Epoch, b.Epoch) }).Manifest
+	newest := slices.MaxFunc(entries, func(a, b repository.Entry) int { return cmp.Compare(a.Epoch, b.Epoch) })
+	if newest.Err != nil {
+		return c, newest.Err
+	}
+	m := newest.Manifest
 	c.Guests = slices.DeleteFunc(slices.Clone(m.Guests), func(g manifest.Guest) bool {
 		return !g.PoweredOff || !slices.Contains(names, g.Name)
 	})
 	if !slices.ContainsFunc(c.Guests, func(g manifest.Guest) bool { return len(g.Objects) > 0 }) {
 		return c, nil
+	}
+	if newest.Damage != nil { // read errors, which must have passed before another checkpoint relies on these packs
+		if _, err := a.Unsuspected(ctx, cluster, m.Epoch); err != nil {
+			return c, err
+		}
 	}
 	if c.Packs, err = a.storage(ctx).PacksOf(ctx, m, c.Guests); err != nil {
 		return c, fmt.Errorf("checkpoint %s: %w", record.ID(cluster, m.Epoch), err)

@@ -69,6 +69,7 @@ type Agent struct {
 	broken      []string                     // promises that the caller broke; guarded by mu
 	ahead       time.Duration                // how far the node's clock is ahead; guarded by mu
 	uncopied    uint64                       // bytes that the disks of each guest lack; guarded by mu
+	arriving    *api.MemoryArrival           // see LazyMemory; guarded by mu
 	withheld    []*api.SupersededIncarnation // by the latest registration; guarded by mu
 	replaced    string                       // firmware that images lack; guarded by mu
 	jobs        []*api.Job                   // guarded by mu
@@ -317,6 +318,13 @@ func (a *Agent) LazyDisks(missing uint64) {
 	a.uncopied = missing
 }
 
+// LazyMemory makes all guests report that their memory is arriving, until m is nil.
+func (a *Agent) LazyMemory(m *api.MemoryArrival) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.arriving = m
+}
+
 // Guests returns all guests of a cluster, running or not.
 func (a *Agent) Guests(name string) []string {
 	a.mu.Lock()
@@ -439,7 +447,7 @@ func (a *Agent) info() *api.NodeInfo {
 			spec := c.guests[g].spec
 			info.Guests = append(info.Guests, &api.GuestStatus{
 				Cluster: name, Name: g, Node: a.cfg.Name, State: state, MemoryBytes: spec.GetMemoryBytes(), Vcpus: spec.GetVcpus(), Pid: 1,
-				Epoch: c.epoch, Reason: c.guests[g].stalled, DiskMissingBytes: a.uncopied,
+				Epoch: c.epoch, Reason: c.guests[g].stalled, DiskMissingBytes: a.uncopied, Memory: a.arriving,
 			})
 			if ended := c.guests[g].ended; ended != "" {
 				last := info.Guests[len(info.Guests)-1]

@@ -144,6 +144,9 @@ func (a *Agent) CreateGuests(req *api.CreateGuestsRequest, stream grpc.ServerStr
 			if len(req.GetImages()) > 0 {
 				u.FirmwareReplaced, u.MemoryMissing = a.replaced, a.missing
 			}
+			if a.arriving != nil && req.GetMemory() != api.MemoryLoading_MEMORY_LOADING_EAGER {
+				u.Load = &api.GuestLoad{Way: api.WayLazy}
+			}
 			if err := stream.Send(u); err != nil {
 				return err
 			}

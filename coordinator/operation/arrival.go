@@ -124,12 +124,17 @@ type state struct {
 // follow returns when all memory has arrived, or never will.
 func (a *arrival) follow(ctx context.Context) (*api.Event, error) {
 	least, since := ^uint64(0), time.Now()
+	var doubt suspicion
 	for begun := since; ; {
 		if err := wait.For(ctx, min(max(time.Since(begun)/10, firstLook), longestLook)); err != nil {
 			return nil, fault.Wrap(fault.Unknown, err, "the guests run, but their memory may not have arrived")
 		}
-		switch s := a.look(ctx); {
-		case s.damaged:
+		s, looked := a.look(ctx), time.Now()
+		if !s.damaged {
+			doubt = suspicion{}
+		}
+		switch {
+		case s.damaged && a.confirms(ctx, &doubt):
 			return a.stepBack(ctx, s.problem)
 		case s.over:
 			return a.answer(nil, "another command has ended the guests before all their memory had arrived"), nil
@@ -140,9 +145,9 @@ func (a *arrival) follow(ctx context.Context) (*api.Event, error) {
 		case s.missing < least:
 			least, since = s.missing, time.Now()
 			a.tell(&api.Event{Step: stepArrive, DoneBytes: s.total - s.missing, TotalBytes: s.total})
-		case time.Since(since) > arrivalPatience:
+		case looked.Sub(since) > arrivalPatience:
 			err := fault.New(fault.Unavailable, "the guests of cluster %s have started, but no memory has arrived for %s: %s",
-				a.cluster, arrivalPatience, s.problem)
+				a.cluster, arrivalPatience, s.problem+doubt.finding)
 			a.end(nil, fault.WithHint(err, "they wait for it; see fermata cluster show "+a.cluster))
 		}
 	}

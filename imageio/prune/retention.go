@@ -111,6 +111,9 @@ func (p Retention) decide(cluster string, entries []catalog.Entry) []Decision {
 		case intact < p.Last:
 			keep("last")
 		}
+		if d.Damaged && e.Damage.MayHavePassed() { // a rule that passes over damaged ones may want it
+			keep("could not be read; verify or delete it")
+		}
 		if p.Labelled && d.Label != "" {
 			keep("labelled")
 		}
