@@ -1,0 +1,90 @@
+/* Works a little at each tick, and answers the requests that console.go describes. */
+#include "guest.h"
+
+enum { SCRIBBLE = 1, CHECK = 2, WRITE_DISKS = 4, CRASH = 8 };
+
+u32 stamp;
+static u32 state, writes_disks, wrong_where;
+static const char *wrong_what;
+
+u32 draw(void) {
+	u32 x = state += 0x9e3779b9;
+	x = (x ^ x >> 16) * 0x85ebca6b;
+	x = (x ^ x >> 13) * 0xc2b2ae35;
+	return x ^ x >> 16;
+}
+
+/* The seed 0 stands for zeros. */
+void fill(u32 *words, u32 count, u32 seed) {
+#pragma GCC unroll 16
+	for (u32 i = 0, x = 0; i < count; i++) words[i] = x += seed;
+}
+
+int holds(const u32 *words, u32 count, u32 seed) {
+	u32 differs = 0;
+#pragma GCC unroll 32
+	for (u32 i = 0, x = 0; i < count; i++) differs |= words[i] ^ (x += seed);
+	return !differs;
+}
+
+void wrong(const char *what, u32 where) {
+	if (!wrong_what) wrong_what = what, wrong_where = where;
+}
+
+/* The clock makes each future of a checkpoint a different one. */
+static void stir(void) { state ^= __builtin_ia32_rdtsc(); }
+
+static void answer(u32 id, u32 new_stamp, u32 work) {
+	u32 before = stamp;
+	code_check();
+	if (new_stamp) {
+		stamp = new_stamp, writes_disks = work & WRITE_DISKS;
+		code_change();
+		frames_send();
+	}
+	if (work & CHECK) pages_check(), disks_check();
+	if (work & SCRIBBLE) pages_scribble();
+	for (u32 n = work & SCRIBBLE && writes_disks ? draw() % 6 : 0; n--;) disks_change();
+	u32 fields[] = {id, before, heard, gap_heard, gap_stamp, wrong_where};
+	print("\n");
+	for (u32 i = 0; i < sizeof fields / sizeof *fields; i++) print_number(fields[i]), print(" ");
+	print(wrong_what ? wrong_what : "-");
+	print(" .\n");
+	if (work & CRASH) __builtin_trap();
+}
+
+/* A checkpoint may contain half a request, so a request ends with the sum of its fields. */
+static void take(char c) {
+	static u32 fields[4], at;
+	if (c >= '0' && c <= '9') {
+		fields[at % 4] = fields[at % 4] * 10 + c - '0';
+	} else if (c == ' ') {
+		at++;
+	} else {
+		if (c == '.' && at == 3 && fields[0] + fields[1] + fields[2] == fields[3]) answer(fields[0], fields[1], fields[2]);
+		fill(fields, 4, at = 0);
+	}
+}
+
+static void tick(void) {
+	tick_due = 0;
+	stir();
+	code_check();
+	pages_tick();
+	frames_send();
+	if (writes_disks && draw() % 3 == 0) disks_change();
+}
+
+void run(const u32 *multiboot) {
+	stir();
+	pages_start(multiboot[2] * 1024); /* the memory above 1 MiB, which leaves the last MiB to the firmware */
+	code_change();
+	machine_start();
+	frames_start();
+	disks_start();
+	print("\nbooted\n");
+	for (;; idle()) {
+		if (tick_due) tick();
+		for (int c; (c = console_read()) >= 0;) take(c);
+	}
+}

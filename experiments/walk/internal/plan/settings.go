@@ -1,0 +1,71 @@
+package plan
+
+import (
+	"math/rand/v2"
+)
+
+// Memory is a way in which a node provides guest memory.
+type Memory string
+
+// The kinds of memory.
+const (
+	Shared    Memory = "shared"
+	Anonymous Memory = "anonymous"
+	Huge      Memory = "huge" // shared, with transparent huge pages
+)
+
+// Disk is what a disk begins as.
+type Disk string
+
+// The kinds of disks.
+const (
+	Empty    Disk = "empty"
+	External Disk = "external" // a base image outside the repository
+	Image    Disk = "image"    // one in the repository
+)
+
+// Settings describe the installation and the cluster of one seed. A rate or size of 0 means none.
+type Settings struct {
+	Nodes          []Memory
+	TierMiB        int
+	Encrypt        bool
+	CaptureMiB     int
+	Compression    string
+	StorageMiBPerS int
+	LazyMiBPerS    int
+
+	Guests   int
+	GuestMiB int
+	Disks    []Disk
+	Gateway  bool
+	Recovery bool // is automatic at first
+}
+
+// Draw returns the settings of a seed.
+func Draw(seed uint64) Settings {
+	r := rand.New(rand.NewPCG(seed, settingsStream))
+	s := Settings{
+		Nodes: Pick(r, [][]Memory{
+			{Shared, Shared, Shared}, {Shared, Shared, Shared}, {Shared, Shared, Shared}, {Shared, Shared},
+			{Anonymous, Anonymous, Anonymous}, {Shared, Anonymous, Shared}, {Huge, Shared, Anonymous},
+		}...),
+		TierMiB:        Pick(r, 0, 16, 256, 256, 256, 256),
+		Encrypt:        r.IntN(3) == 0,
+		CaptureMiB:     Pick(r, 8, 16, 256),
+		Compression:    Pick(r, "s2", "s2", "zstd", "none"),
+		StorageMiBPerS: Pick(r, 0, 4, 16),
+		LazyMiBPerS:    Pick(r, 0, 1, 4),
+		Guests:         Pick(r, 2, 2, 2, 2, 3),
+		GuestMiB:       Pick(r, 16, 16, 24),
+		Disks:          Pick(r, [][]Disk{nil, nil, {Empty}, {External}, {Image}, {External, Empty}}...),
+		Gateway:        r.IntN(4) == 0,
+		Recovery:       r.IntN(2) == 0,
+	}
+	if r.IntN(12) == 0 { // from 64 MiB of data on, restarts and recoveries use lazy memory unasked
+		s.Guests, s.GuestMiB, s.StorageMiBPerS, s.LazyMiBPerS = 2, 80, 0, 16*s.LazyMiBPerS
+	}
+	return s
+}
+
+// Pick returns one of the choices.
+func Pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }

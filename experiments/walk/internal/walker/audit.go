@@ -1,0 +1,81 @@
+package walker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/rig"
+)
+
+// spareFiles is how many more descriptors a daemon may have at the end, for connections and caches.
+const spareFiles = 24
+
+func (w *walker) stableCheckpoints() (ids []string) {
+	for _, cluster := range w.clusters {
+		for _, c := range w.model.Checkpoints(cluster.GetName()) {
+			if !c.Transient {
+				ids = append(ids, c.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// audit checks that the newest checkpoints of each cluster would restart.
+func (w *walker) audit(ctx context.Context, r *rand.Rand, newest int) error {
+	for _, cluster := range w.clusters {
+		all := w.model.Checkpoints(cluster.GetName())
+		for _, c := range all[max(len(all)-newest, 0):] {
+			if err := unexcused(w.alone(ctx, c.Cluster).try(c.ID, "")); err != nil {
+				return err
+			}
+		}
+	}
+	return w.rest(ctx, r)
+}
+
+// openFiles returns the number of descriptors of each host's daemon.
+func (w *walker) openFiles() (counts []int) {
+	for _, h := range w.rig.Hosts() {
+		counts = append(counts, len(h.OpenFiles()))
+	}
+	return counts
+}
+
+// windUp checks all guests and the repository in full, deletes the clusters, and checks that they leave nothing.
+func (w *walker) windUp(ctx context.Context, openFiles []int) error {
+	w.log("END")
+	a := w.alone(ctx, original)
+	clear(w.checked)
+	if err := w.audit(ctx, a.rand, 4); err != nil {
+		return err
+	}
+	for _, c := range w.clusters {
+		if err := unexcused(a.remove(c.GetName())); err != nil {
+			return err
+		}
+	}
+	if err := cmp.Or(unexcused(a.run("repo check --read-data")), w.collect(ctx)); err != nil {
+		return err
+	}
+	if err := w.model.Judge(w.turn.Turn); err != nil {
+		return err
+	}
+	return w.await(ctx, model.Leak, func() error {
+		for i, h := range w.rig.Hosts() {
+			if pids := h.Processes(rig.QEMU, rig.Gateway, rig.Sentry); len(pids) > 0 {
+				return fmt.Errorf("%s still has %d processes of guests", h.Name, len(pids))
+			}
+			if files := append(h.Files(rig.Memory), h.Files(rig.Tier)...); len(files) > 0 {
+				return fmt.Errorf("%s still has %v", h.Name, files)
+			}
+			if files := h.OpenFiles(); len(files) > openFiles[i]+spareFiles {
+				return fmt.Errorf("the daemon of %s began with %d open files, and has %v", h.Name, openFiles[i], files)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,96 @@
+package walker
+
+import (
+	"fmt"
+	"time"
+
+	"fermata/experiments/walk/internal/model"
+)
+
+func (a *act) stop(cluster string) error {
+	a.note(func(t *turn) { t.mayFall = true })
+	return a.run("cluster stop %s", cluster)
+}
+
+func (a *act) start() error {
+	rep, err := a.call(command{line: "cluster start " + a.cluster, excuse: a.inDoubt, failed: func(from time.Time) {
+		a.noteBoot(model.Span{From: from}, a.guests...)
+	}})
+	if err == nil {
+		a.noteBoot(rep.span, a.guests...)
+	}
+	return err
+}
+
+// noteBoot notes that guests have booted, or may boot if the span has no end.
+func (a *act) noteBoot(s model.Span, guests ...string) {
+	a.note(func(t *turn) {
+		for _, g := range guests {
+			t.Boots = append(t.Boots, model.Boot{Span: s, Cluster: a.cluster, Guest: g, Done: !s.To.IsZero()})
+		}
+	})
+}
+
+func (a *act) boot() error {
+	if err := a.stop(a.cluster); err != nil {
+		return err
+	}
+	return a.start()
+}
+
+// deleteCluster leaves the repository alone to bring the original back.
+func (a *act) deleteCluster() error { return a.remove(a.cluster) }
+
+// remove stops and deletes a cluster. It sometimes insists if Fermata refuses to give up undrained work.
+func (a *act) remove(cluster string) error {
+	if err := a.stop(cluster); err != nil {
+		return err
+	}
+	_, err := a.call(command{line: "cluster delete " + cluster, excuse: a.alone(a.ctx, cluster).inDoubt})
+	if err != nil && unexcused(err) == nil && (!a.shared || a.oneIn(2)) {
+		return a.run("cluster delete %s --force", cluster)
+	}
+	return err
+}
+
+// branch replaces all branches by new ones, so that their number stays small.
+func (a *act) branch() error {
+	source := a.recent(a.stable())
+	if source == "" {
+		return errSkipped
+	}
+	for _, c := range a.clusters {
+		if c.GetName() != original {
+			if err := a.remove(c.GetName()); err != nil {
+				return err
+			}
+		}
+	}
+	name := a.newName("b")
+	line := fmt.Sprintf("branch %s --as %s %s%s", source, name, a.loading(), a.pick("", a.placement()))
+	if a.oneIn(4) {
+		return a.restoreBy(line+" --count 2", source, name+"-1", name+"-2")
+	}
+	return a.restoreBy(line, source, name)
+}
+
+func (w *walker) newName(prefix string) (name string) {
+	w.note(func(*turn) { w.named++; name = fmt.Sprint(prefix, w.named) })
+	return name
+}
+
+func (a *act) drainNode() error {
+	node := a.guest().GetNode()
+	a.note(func(t *turn) {
+		t.cordoned = append(t.cordoned, node)
+		for _, c := range a.clusters {
+			t.Restores = append(t.Restores, model.Restore{
+				Span: model.Span{From: time.Now()}, Cluster: c.GetName(), Source: model.Fresh, Choice: model.Latest,
+			})
+		}
+	})
+	_, err := a.call(command{line: "node drain " + node, failed: func(time.Time) {
+		a.note(func(t *turn) { t.mayFall = true })
+	}})
+	return err
+}

@@ -1,0 +1,159 @@
+package walker
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/protocol/wait"
+)
+
+// Exit statuses, from docs/scripting.md.
+const (
+	statusNotFound    = 3
+	statusBusy        = 6
+	statusUnavailable = 7
+	statusCorrupt     = 10
+	statusAborted     = 11
+	statusDeadline    = 12
+	statusUnknown     = 13
+)
+
+// maxRepeats bounds how often a command is repeated for a reason that should pass.
+const maxRepeats = 8
+
+// refusal is the failure of a command.
+type refusal struct {
+	line    string
+	status  int
+	said    string
+	excused bool
+}
+
+func (r *refusal) Error() string {
+	return fmt.Sprintf("fermata %s: exit status %d: %s", r.line, r.status, r.said)
+}
+
+// unexcused returns what the error of a step means for the walk: nothing, a finding, or that the walk itself is broken.
+func unexcused(err error) error {
+	switch r, refused := errors.AsType[*refusal](err); {
+	case errors.Is(err, errSkipped), refused && r.excused:
+		return nil
+	case refused && r.status == statusCorrupt:
+		return model.Damage.Found("%v", r)
+	case refused:
+		return model.FailedStep.Found("%v", r)
+	}
+	return err
+}
+
+// report holds the fields that the walk reads in the output of any command.
+type report struct {
+	ID, Level, Label string
+	Epoch            uint64
+	CheckpointID     string `json:"checkpoint_id"`
+	FramesInjected   int    `json:"frames_injected"`
+	Loads            []struct{ Way, Reason string }
+	Branches         []report
+
+	span model.Span // of the command
+}
+
+// command is a command line, and what the walk expects of it.
+type command struct {
+	line    string               // its words contain no spaces
+	excuse  func(*refusal) bool  // reports whether it may fail so even if nothing disturbs it; optional
+	failed  func(from time.Time) // is told of each attempt that has failed; optional
+	reports bool                 // its output fits a report
+}
+
+// run runs a command whose output does not matter.
+func (a *act) run(format string, args ...any) error {
+	_, err := a.call(command{line: fmt.Sprintf(format, args...)})
+	return err
+}
+
+// call runs a command. It repeats one that meets automatic work, or the aftermath of a fault.
+func (a *act) call(c command) (report, error) {
+	for attempt := 0; ; attempt++ {
+		rep, err := a.callOnce(c)
+		r, refused := errors.AsType[*refusal](err)
+		if !refused {
+			return rep, err
+		}
+		if c.failed != nil {
+			c.failed(rep.span.From)
+		}
+		if r.status == statusCorrupt {
+			a.note(func(t *turn) { t.Damage = append(t.Damage, r.Error()) })
+		}
+		r.excused = a.shared || c.excuse != nil && c.excuse(r)
+		if r.excused || attempt == maxRepeats || !a.mayPass(r) {
+			return rep, r
+		}
+		a.saw("commands repeated", fmt.Sprint("status-", r.status))
+		if err := wait.For(a.ctx, time.Duration(a.Slow)*50*time.Millisecond<<attempt); err != nil {
+			return rep, err
+		}
+	}
+}
+
+// mayPass reports whether a refusal may have a cause that passes. Daemons need some seconds to connect again.
+func (a *act) mayPass(r *refusal) bool {
+	if a.readEvents(a.ctx) != nil { // they tell if a busy machine has let a lease expire
+		return true
+	}
+	passing := slices.Contains([]int{statusUnavailable, statusAborted, statusDeadline, statusUnknown}, r.status)
+	return r.status == statusBusy || passing && time.Since(a.disturbed) < a.patience()/3
+}
+
+func (a *act) callOnce(c command) (rep report, err error) {
+	ctx, cancel := context.WithTimeout(a.ctx, 3*a.patience())
+	defer cancel()
+	args := strings.Fields(c.line)
+	line := strings.Join(args, " ")
+	if c.reports {
+		args = append(args, "-o", "json")
+	}
+	cmd := a.rig.Command(ctx, args...)
+	var out, said bytes.Buffer
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &said, a.patience()
+	rep.span.From = time.Now()
+	err = cmd.Run()
+	rep.span.To = time.Now()
+	took := rep.span.To.Sub(rep.span.From).Round(time.Millisecond)
+	switch status := cmd.ProcessState.ExitCode(); {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return rep, model.Stuck.Found("fermata %s has not ended within %s", line, took)
+	case cmd.ProcessState == nil && ctx.Err() == nil:
+		return rep, err
+	case strings.Contains(said.String(), "\ngoroutine "):
+		return rep, model.Crash.Found("fermata %s: %s", line, &said)
+	case status != 0:
+		r := &refusal{line: line, status: status, said: message(said.String())}
+		a.log("  %v (%s)", r, took)
+		return rep, r
+	case c.reports:
+		err = json.Unmarshal(out.Bytes(), &rep)
+		a.log("  fermata %s: %s%s %s %v (%s)", line, rep.ID, rep.CheckpointID, rep.Level, rep.Loads, took)
+		return rep, err
+	}
+	a.log("  fermata %s (%s)", line, took)
+	return rep, nil
+}
+
+// message returns the error in what a command has written to standard error.
+func message(said string) string {
+	said = strings.TrimSpace(said)
+	var doc struct{ Error struct{ Message string } }
+	if json.Unmarshal([]byte(said[strings.LastIndex(said, "\n")+1:]), &doc) != nil {
+		return strings.Join(strings.Fields(said), " ")
+	}
+	return doc.Error.Message
+}

@@ -1,0 +1,69 @@
+package walker
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/experiments/walk/internal/plan"
+	"fermata/protocol/failpoint"
+)
+
+// The failpoints that steps reach.
+var (
+	restorePoints = append([]failpoint.Point{
+		failpoint.CoordinatorAfterCheck, failpoint.CoordinatorAfterRecord, failpoint.CoordinatorAfterDestroy,
+		failpoint.CoordinatorAfterCreate, failpoint.CoordinatorAfterRelease, failpoint.CoordinatorBeforeEnd,
+		failpoint.AgentAfterCreate, failpoint.AgentBeforeRelease,
+	}, failpoint.LazyPoints()...)
+	drainPoints = []failpoint.Point{
+		failpoint.AgentBeforeDrainPart, failpoint.AgentAfterDrainPart,
+		failpoint.CoordinatorBeforeDrain, failpoint.CoordinatorAfterDrain,
+	}
+	transientPoints = slices.DeleteFunc(failpoint.Points(), func(p failpoint.Point) bool {
+		return slices.Contains(restorePoints, p) || slices.Contains(drainPoints, p)
+	})
+	roundPoints = slices.DeleteFunc(slices.Clone(transientPoints), failpoint.Point.NeedsTier)
+)
+
+// failAtPoint makes a daemon fail or die at a point of the first step, or cancels that step there. It counts as
+// skipped unless the daemon is seen to reach the point.
+func (a *act) failAtPoint() error {
+	if len(a.first.points) == 0 {
+		return errSkipped
+	}
+	point, node := plan.Pick(a.rand, a.first.points...), a.guest().GetNode()
+	h := a.rig.Head
+	for _, n := range a.rig.Nodes {
+		if n.Name == node && strings.HasPrefix(string(point), "nodeagent/") {
+			h = n
+		}
+	}
+	held := a.rig.Path(a.newName("held"))
+	armed := fmt.Sprintf("%s=%s@1", point, a.pick("error", "error", "kill", "hold("+held+")"))
+	a.away(h, armed)
+	begun := time.Now()
+	if err := h.Arm(armed); err != nil {
+		return err
+	}
+	a.ready()
+	reached := false
+	for ; !a.isOver(); a.sleep(10 * time.Millisecond) {
+		if _, err := os.Stat(held); err == nil {
+			a.interrupt()
+			a.sleep(200 * time.Millisecond)
+			reached = os.Remove(held) == nil
+		}
+	}
+	// A daemon that has only just come to the point fails to create its file, and so goes on.
+	if err := errors.Join(h.Arm(""), os.Symlink(held+"/nowhere", held+".new"), os.Rename(held+".new", held)); err != nil {
+		return err
+	}
+	if !reached && h.RanAt(begun) && a.failure == nil {
+		return errSkipped
+	}
+	return nil
+}

@@ -1,0 +1,140 @@
+package walker
+
+import (
+	"errors"
+	"time"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/rig"
+)
+
+func (a *act) node() *rig.Host { return plan.Pick(a.rand, a.rig.Nodes...) }
+
+func (a *act) host() *rig.Host { return plan.Pick(a.rand, a.rig.Hosts()...) }
+
+// hold lets a fault last for a moment, or at times for longer than a lease, and undoes it.
+func (a *act) hold(undo rig.Undo, err error) error {
+	if err != nil {
+		return err
+	}
+	a.ready()
+	moment := a.lease() / 10
+	if a.shared {
+		moment = a.lease() / 2
+	}
+	a.sleep(plan.Pick(a.rand, moment, moment, moment, a.lease()*3/2))
+	a.log("  the fault ends")
+	return undo()
+}
+
+// away notes that others may not reach a host.
+func (a *act) away(h *rig.Host, why string) {
+	a.log("  %s: %s", h.Name, why)
+	a.note(func(t *turn) { t.Away = append(t.Away, h.Name) })
+}
+
+func (a *act) cancel() error {
+	if a.isOver() {
+		return errSkipped
+	}
+	a.interrupt()
+	return nil
+}
+
+// kill kills the processes with a role on one host that has any.
+func kill(role rig.Role) func(*act) error {
+	return func(a *act) error {
+		hosts := a.rig.Hosts()
+		for _, i := range a.rand.Perm(len(hosts)) {
+			if hosts[i].Kill(role) {
+				a.away(hosts[i], "killed")
+				a.note(func(t *turn) {
+					t.mayFall, t.Lossy = t.mayFall || role == rig.QEMU, t.Lossy || role == rig.DataPlane
+				})
+				return nil
+			}
+		}
+		return errSkipped
+	}
+}
+
+func (a *act) killSentry() error {
+	if err := a.injectGuest(); err != nil {
+		return err
+	}
+	return kill(rig.Sentry)(a)
+}
+
+// killNode cuts the power of a node. Its tier is in memory, or on a disk.
+func (a *act) killNode() error {
+	n, wipe := a.node(), !a.oneIn(3)
+	a.away(n, "power cut")
+	a.note(func(t *turn) { t.mayFall = true })
+	powerOn, err := n.PowerOff(a.ctx)
+	if err = errors.Join(err, n.Wipe(rig.Memory)); wipe {
+		a.log("  %s: tier lost", n.Name)
+		a.note(func(t *turn) { t.Wiped = append(t.Wiped, n.Name) })
+		err = errors.Join(err, n.Wipe(rig.Tier))
+	}
+	return a.hold(powerOn, err)
+}
+
+func (a *act) freeze() error {
+	h := a.host()
+	a.away(h, "hangs")
+	return a.hold(h.Freeze(), nil)
+}
+
+func (a *act) cutOff() error {
+	h := a.host()
+	a.away(h, "cut off")
+	a.note(func(t *turn) { t.Lossy = t.Lossy || h != a.rig.Head })
+	return a.hold(h.Unplug())
+}
+
+func fill(v rig.Volume) func(*act) error {
+	return func(a *act) error {
+		n := a.node()
+		a.log("  %s is full", n.Dir(v))
+		return a.hold(n.Fill(v, plan.Pick[uint64](a.rand, 0, 0, 4, 64)))
+	}
+}
+
+func hide(v rig.Volume) func(*act) error {
+	return func(a *act) error {
+		h := a.node()
+		if v == rig.Repository {
+			h = a.host()
+		}
+		a.log("  %s lacks %s", h.Name, h.Dir(v))
+		return a.hold(h.Hide(a.ctx, v))
+	}
+}
+
+// restoreEtcd makes etcd forget more checkpoints than a command is repeated. The next one must succeed.
+func (a *act) restoreEtcd() error {
+	resume := func(err error) error {
+		if a.disturbed = time.Now(); err != nil {
+			return err
+		}
+		return a.rest(a.ctx, a.rand)
+	}
+	if err := resume(a.rig.SaveEtcd(a.ctx)); err != nil {
+		return err
+	}
+	for range plan.Pick(a.rand, 1, maxRepeats+4) {
+		if err := a.take("--transient"); err != nil {
+			return err
+		}
+	}
+	if err := a.await(a.ctx, model.Stuck, func() error { return a.readEvents(a.ctx) }); err != nil {
+		return err
+	}
+	err := a.rig.RestoreEtcd(a.ctx)
+	a.turn.EtcdLost, a.history.number = time.Now(), 0
+	if err := resume(err); err != nil {
+		return err
+	}
+	return a.take(a.pick("", "--transient"))
+}

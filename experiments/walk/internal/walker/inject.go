@@ -1,0 +1,74 @@
+package walker
+
+import (
+	"strings"
+	"time"
+
+	"fermata/experiments/walk/internal/guest"
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+	"fermata/protocol/api"
+)
+
+func (a *act) guest() *api.GuestStatus {
+	return plan.Pick(a.rand, a.clusterNamed(a.cluster).GetGuests()...)
+}
+
+// inject injects a fault, and gives it time to strike. It ends with the move at the latest.
+func (a *act) inject(victim, fault string) error {
+	a.note(func(t *turn) { t.injected = true })
+	_, err := a.call(command{
+		line:   "inject " + a.cluster + " " + fault + " --guests " + victim,
+		excuse: func(r *refusal) bool { return r.status == statusBusy && strings.Contains(r.said, "lazy") },
+	})
+	a.sleep(150 * time.Millisecond)
+	return err
+}
+
+func (a *act) injectWire() error {
+	fault := a.pick("hold", "delay --delay 200ms") // these put frames in flight, and must lose none
+	if a.oneIn(3) {
+		fault = a.pick("drop", "duplicate", "corrupt", "reorder", "partition", "bandwidth --rate 4KiB")
+		a.note(func(t *turn) { t.Lossy = true })
+	}
+	return a.inject(a.pick(a.guests...), fault+" --for 2s")
+}
+
+func (a *act) injectGuest() error {
+	return a.inject(a.pick(a.guests...), a.pick("pause", "slow --speed 30%")+" --for 2s")
+}
+
+func (a *act) injectDisk() error {
+	if len(a.Settings.Disks) == 0 {
+		return errSkipped
+	}
+	return a.inject(a.pick(a.guests...), a.pick("disk-error", "disk-stall", "disk-slow --iops 10")+" --for 2s")
+}
+
+func (a *act) injectReset() error {
+	victim, fault := a.pick(a.guests...), a.pick("reset", "kill --for 500ms")
+	if len(a.Settings.Disks) > 0 && a.oneIn(2) {
+		fault = "power-cut --after 100ms --for 500ms" + a.pick("", " --torn")
+	}
+	a.expectBoot(victim)
+	return a.inject(victim, fault)
+}
+
+func (a *act) expectBoot(victim string) {
+	a.noteBoot(model.Span{From: time.Now()}, victim)
+	a.note(func(t *turn) { t.Lossy = true })
+}
+
+// crashGuest lets a guest reset itself, which Fermata must notice.
+func (a *act) crashGuest() error {
+	g := a.guest()
+	a.expectBoot(g.GetName())
+	if _, err := a.probe(a.clusterNamed(a.cluster), g, 0, guest.Crash); err != nil {
+		return errSkipped
+	}
+	a.note(func(t *turn) { t.awaited = append(t.awaited, "guest-reset") })
+	return nil
+}
+
+// flip makes a guest wrong. No seed chooses it: it shows that the walk can fail.
+func (a *act) flip() error { return a.inject(a.pick(a.guests...), "flip --memory 0x400000+4MiB") }

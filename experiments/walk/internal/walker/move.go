@@ -1,0 +1,174 @@
+package walker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+	"fermata/protocol/wait"
+)
+
+var errSkipped = errors.New("the step has nothing to work on")
+
+// scene is what the steps of one move share.
+type scene struct {
+	cluster string
+	shared  bool // the move has several steps, so any of them may fail
+
+	first     step
+	interrupt func()          // presses Ctrl-C on the first step
+	over      <-chan struct{} // closed when that has ended
+	failure   error           // its result, from then on
+}
+
+// act is one step in progress.
+type act struct {
+	*walker
+	*scene
+	ctx   context.Context
+	rand  *rand.Rand
+	ready func() // lets the first step begin, if this one leads
+}
+
+// move takes the steps of a move, and comes to rest.
+func (w *walker) move(ctx context.Context, m plan.Move) error {
+	r := rand.New(rand.NewPCG(m.Seed, 0))
+	cluster := original
+	if other := plan.Pick(r, w.clusters...); r.IntN(2) == 0 {
+		cluster = other.GetName()
+	}
+	all := []step{stepNamed(m.Step)}
+	for _, name := range m.Beside {
+		all = append(all, stepNamed(name))
+	}
+	w.log("STEP %d on %s: %s", w.tally.Moves+1, cluster, m)
+	if err := w.alone(ctx, cluster).prepare(all[0].traits); err != nil {
+		return err
+	}
+	var taken []string
+	var failure error
+	for i, err := range w.perform(ctx, cluster, all, m.Seed) {
+		outcome := Succeeded
+		if errors.Is(err, errSkipped) {
+			outcome = Skipped
+		} else if taken = append(taken, all[i].name); err != nil {
+			outcome, failure = Failed, cmp.Or(failure, unexcused(err))
+		}
+		w.tally.Outcomes.add(all[i].name, outcome, 1)
+		if all[i].role != plan.Work {
+			w.disturbed = time.Now()
+		}
+	}
+	if len(taken) > 0 {
+		w.tally.moved(taken)
+	}
+	if failure != nil {
+		return failure
+	}
+	before := w.stableCheckpoints()
+	if err := w.rest(ctx, r); err != nil {
+		return err
+	}
+	// What has survived a deletion must still restart.
+	now := w.stableCheckpoints()
+	if slices.ContainsFunc(before, func(id string) bool { return !slices.Contains(now, id) }) {
+		return w.audit(ctx, r, 1)
+	}
+	return nil
+}
+
+// prepare gives a cluster the checkpoints that a step wants.
+func (a *act) prepare(wants traits) error {
+	for range 2 { // the first transient checkpoint of a run becomes a stable one
+		var err error
+		switch stable := len(a.stable()); {
+		case wants&saved != 0 && stable == 0:
+			err = a.take()
+		case wants&undrained != 0 && a.Settings.TierMiB > 0 && stable == len(a.model.Checkpoints(a.cluster)):
+			err = a.take("--transient")
+		default:
+			return nil
+		}
+		if err := cmp.Or(unexcused(err), a.rest(a.ctx, a.rand)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// perform runs the first step. Each other one begins before it, or at some moment of the time that it usually takes.
+func (w *walker) perform(ctx context.Context, cluster string, all []step, seed uint64) []error {
+	interruptible, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	over := make(chan struct{})
+	s := &scene{cluster: cluster, shared: len(all) > 1, first: all[0], interrupt: interrupt, over: over}
+	usual := cmp.Or(w.took[all[0].name], 200*time.Millisecond)
+	errs := make([]error, len(all))
+	var leading, beside sync.WaitGroup
+	leading.Add(len(all) - 1)
+	for i := 1; i < len(all); i++ {
+		a := &act{w, s, ctx, rand.New(rand.NewPCG(seed, uint64(i+1))), sync.OnceFunc(leading.Done)}
+		beside.Go(func() {
+			defer a.ready()
+			if all[i].traits&leads == 0 && (all[i].traits&lasts == 0 || a.oneIn(3)) {
+				a.ready()
+				leading.Wait()
+				a.sleep(time.Duration(a.rand.Float64() * float64(usual)))
+			}
+			errs[i] = all[i].run(a)
+		})
+	}
+	leading.Wait()
+	begun := time.Now()
+	errs[0] = all[0].run(&act{w, s, interruptible, rand.New(rand.NewPCG(seed, 1)), func() {}})
+	if errs[0] == nil && !s.shared {
+		w.took[all[0].name] = min(time.Since(begun), 2*usual)
+	}
+	s.failure = errs[0]
+	close(over)
+	beside.Wait()
+	return errs
+}
+
+// sleep waits, but not beyond the end of the first step.
+func (a *act) sleep(d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-a.over:
+	case <-a.ctx.Done():
+	}
+}
+
+func (a *act) isOver() bool {
+	select {
+	case <-a.over:
+		return true
+	default:
+		return false
+	}
+}
+
+func (a *act) oneIn(n int) bool { return a.rand.IntN(n) == 0 }
+
+func (a *act) pick(choices ...string) string { return plan.Pick(a.rand, choices...) }
+
+// await repeats attempt until it succeeds or finds something. If patience ends first, that is a finding of this kind.
+func (w *walker) await(ctx context.Context, kind model.Kind, attempt func() error) error {
+	end := time.Now().Add(w.patience())
+	return wait.Backoff(ctx, 20*time.Millisecond, time.Duration(w.Slow)*250*time.Millisecond, func() (bool, error) {
+		late, err := time.Now().After(end), attempt()
+		if _, found := errors.AsType[*model.Finding](err); found || err == nil {
+			return true, err
+		}
+		if late {
+			return true, kind.Found("after %s: %v", w.patience(), err)
+		}
+		return false, nil
+	})
+}

@@ -1,0 +1,72 @@
+package walker
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+)
+
+// withStable runs a command on a stable checkpoint.
+func (a *act) withStable(id, line string) error {
+	if id == "" {
+		return errSkipped
+	}
+	lacks := a.lacks(id)
+	_, err := a.call(command{line: line + " " + id, excuse: func(r *refusal) bool {
+		return r.status == statusBusy && strings.Contains(r.said, "transient checkpoints build on") || lacks(r)
+	}})
+	return err
+}
+
+func (a *act) deleteCheckpoint() error { return a.delete(a.recent(a.stable())) }
+
+func (a *act) delete(id string) error {
+	a.note(func(t *turn) { t.Deleted = append(t.Deleted, id) })
+	return a.withStable(id, "checkpoints delete")
+}
+
+// keepRule chooses a rule for a cluster, or for all, and returns its flags.
+func (a *act) keepRule(cluster string) string {
+	rule := model.Rule{Cluster: cluster, KeepLast: plan.Pick(a.rand, 1, 1, 1, 2, 4), KeepLabelled: a.oneIn(2)}
+	a.note(func(t *turn) { t.Rules = append(t.Rules, rule) })
+	return fmt.Sprintf("--keep-last %d --keep-labelled=%t", rule.KeepLast, rule.KeepLabelled)
+}
+
+func (a *act) prune() error {
+	if a.oneIn(8) {
+		return a.run("repo prune --keep-last 1 --dry-run")
+	}
+	return a.run("repo prune %s", a.keepRule(""))
+}
+
+func (a *act) compact() error { return a.run("repo prune --compact-below 0.99") }
+
+// exportAndImport mostly deletes the checkpoint in between. It must come back as the same instant.
+func (a *act) exportAndImport() error {
+	id, file := a.recent(a.stable()), a.rig.Path(a.newName("export"))
+	defer os.Remove(file)
+	if err := a.withStable(id, "checkpoints export -f "+file); err != nil {
+		return err
+	}
+	if !a.oneIn(4) {
+		if err := unexcused(a.delete(id)); err != nil {
+			return err
+		}
+	}
+	err := a.run("checkpoints import -f %s", file)
+	if err == nil && !a.shared {
+		a.note(func(t *turn) { t.Deleted = slices.DeleteFunc(t.Deleted, func(d string) bool { return d == id }) })
+	}
+	return err
+}
+
+func (a *act) verify() error {
+	if a.oneIn(2) {
+		return a.run("repo check %s", a.pick("", "--read-data"))
+	}
+	return a.withStable(a.recent(a.stable()), "checkpoints verify")
+}

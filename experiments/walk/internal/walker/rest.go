@@ -1,0 +1,180 @@
+package walker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"fermata/coordinator/history"
+	"fermata/experiments/walk/internal/model"
+	"fermata/protocol/api"
+)
+
+// maxAttempts is the number of recoveries in a row from which the walk resets their count, and so their back-off.
+const maxAttempts = 3
+
+var errRepaired = errors.New("a cluster had to be repaired")
+
+// rest brings the installation to rest, questions the guests, and has the turn judged.
+func (w *walker) rest(ctx context.Context, r *rand.Rand) error {
+	before := w.clusters
+	work := drawWork(r)
+	err := w.await(ctx, model.SilentGuest, func() error {
+		if err := w.await(ctx, model.Stuck, func() error { return w.settle(ctx) }); err != nil {
+			return err
+		}
+		if err := w.probeAll(ctx, work); err != nil {
+			w.log("  %v", err)
+			return err
+		}
+		probed := w.clusters
+		if err := w.look(ctx); err != nil {
+			return err
+		}
+		if !slices.EqualFunc(probed, w.clusters, sameRun) {
+			return errors.New("a cluster has changed while its guests were asked")
+		}
+		return nil
+	})
+	if err == nil {
+		err = w.collect(ctx)
+	}
+	if err == nil {
+		err = w.explainRuns(before)
+	}
+	if err != nil {
+		return err
+	}
+	w.turn.To = time.Now()
+	err = w.model.Judge(w.turn.Turn)
+	w.turn = turn{Turn: model.Turn{Span: model.Span{From: w.turn.To}}}
+	w.notePolicies()
+	return err
+}
+
+// sameRun reports whether two states of a cluster show the same incarnation.
+func sameRun(a, b *api.Cluster) bool {
+	return a.GetName() == b.GetName() && a.GetState() == b.GetState() && slices.EqualFunc(a.GetGuests(), b.GetGuests(),
+		func(a, b *api.GuestStatus) bool { return a.GetEpoch() == b.GetEpoch() })
+}
+
+// explainRuns checks that no recovery came without a cause, and notes those that a dead leader may have left unreported.
+func (w *walker) explainRuns(before []*api.Cluster) error {
+	t := &w.turn
+	if slices.Contains(t.seen, history.Recovery+history.Done) && !t.mayFall {
+		return model.LostGuest.Found("a cluster had to be recovered, although nothing has harmed it")
+	}
+	for _, c := range w.clusters {
+		same := slices.ContainsFunc(before, func(b *api.Cluster) bool { return sameRun(b, c) })
+		if !same && t.mayFall && recoversItself(c) && slices.Contains(t.seen, history.LeaderElected) {
+			t.Restores = append(t.Restores,
+				model.Restore{Span: model.Span{From: t.From}, Cluster: c.GetName(), Choice: model.Recovery})
+		}
+	}
+	return nil
+}
+
+func recoversItself(c *api.Cluster) bool { return c.GetRecovery().GetPolicy().GetMode() == "auto" }
+
+// settle does what an operator would do after a move. It returns an error until all clusters run.
+func (w *walker) settle(ctx context.Context) error {
+	if err := w.checkNodes(ctx); err != nil {
+		return err
+	}
+	if err := w.look(ctx); err != nil {
+		return err
+	}
+	if err := w.tidy(ctx); err != nil {
+		return err
+	}
+	if w.clusterNamed(original) == nil {
+		return w.alone(ctx, original).repair(nil)
+	}
+	for _, c := range w.clusters {
+		a := w.alone(ctx, c.GetName())
+		recovery := c.GetRecovery()
+		if recovery.GetAttempts() > maxAttempts && recoversItself(c) {
+			return cmp.Or(a.setRecovery(true), errRepaired)
+		}
+		if c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING && len(c.GetLeftovers()) == 0 &&
+			recovery.GetPhase() != "pending" {
+			continue
+		}
+		returns := recoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
+			recovery.GetPhase() != "abandoned" && recovery.GetPhase() != "asked"
+		if isDown(c) && !returns {
+			return a.repair(c)
+		}
+		return errors.New(describe(c))
+	}
+	return nil
+}
+
+// tidy takes back the cordons and injected faults of a move.
+func (w *walker) tidy(ctx context.Context) error {
+	a := w.alone(ctx, original)
+	for _, node := range w.turn.cordoned {
+		if err := a.run("node uncordon %s", node); err != nil {
+			return err
+		}
+	}
+	for _, c := range w.clusters {
+		if w.turn.injected && !isDown(c) {
+			if err := a.run("inject clear %s", c.GetName()); err != nil {
+				return err
+			}
+		}
+	}
+	w.turn.cordoned, w.turn.injected = nil, false
+	return nil
+}
+
+func isDown(c *api.Cluster) bool {
+	switch c.GetState() {
+	case api.ClusterState_CLUSTER_STATE_STOPPED, api.ClusterState_CLUSTER_STATE_BROKEN,
+		api.ClusterState_CLUSTER_STATE_ENDED:
+		return true
+	case api.ClusterState_CLUSTER_STATE_DEGRADED:
+		return slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool {
+			return g.GetState() == api.GuestState_GUEST_STATE_DEAD || g.GetState() == api.GuestState_GUEST_STATE_ABSENT
+		})
+	}
+	return false
+}
+
+func describe(c *api.Cluster) string {
+	text := fmt.Sprintf("cluster %s is %s %s", c.GetName(), c.GetState(), c.GetReason())
+	for _, g := range slices.Concat(c.GetGuests(), c.GetLeftovers()) {
+		text += fmt.Sprintf("; %s on %s is %s %s", g.GetName(), g.GetNode(), g.GetState(), g.GetReason())
+	}
+	return text + "; recovery: " + c.GetRecovery().GetPhase() + " " + c.GetRecovery().GetReason()
+}
+
+// repair brings back a cluster that is down, or deleted if c is nil. A branch is removed instead.
+func (a *act) repair(c *api.Cluster) error {
+	if err := cmp.Or(a.readEvents(a.ctx), a.list(a.ctx)); err != nil {
+		return err
+	}
+	a.log("  repair: %s", describe(c))
+	if !a.turn.mayFall {
+		return model.LostGuest.Found("nothing has harmed it, but %s", describe(c))
+	}
+	var err error
+	switch {
+	case a.cluster != original:
+		err = a.remove(a.cluster)
+	case slices.ContainsFunc(a.turn.Listed, func(c model.Checkpoint) bool { return c.Cluster == original }):
+		if err = a.restore("rollback", "", ""); err != nil && unexcused(err) == nil {
+			err = a.restore("rollback", a.recent(a.stable()), "")
+		}
+	case c == nil:
+		err = a.create()
+	default:
+		err = a.boot()
+	}
+	return cmp.Or(unexcused(err), errRepaired)
+}

@@ -1,0 +1,57 @@
+package walker
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/protocol/api"
+)
+
+func (a *act) checkpointFlags() string {
+	return a.pick("", "", "", "--mode live", "--mode stop", "--audit", "--audit", "--full", "--cut barrier", "--label kept")
+}
+
+func (a *act) checkpoint() error { return a.take(a.checkpointFlags()) }
+
+func (a *act) transient() error { return a.take("--transient", a.pick("", a.checkpointFlags())) }
+
+// take takes a checkpoint.
+func (a *act) take(flags ...string) error {
+	rep, err := a.call(command{line: "checkpoint " + a.cluster + " " + strings.Join(flags, " "), reports: true})
+	if err != nil {
+		return err
+	}
+	a.saw("checkpoints taken", rep.Level)
+	a.note(func(t *turn) {
+		t.Taken = append(t.Taken, model.Checkpoint{
+			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
+			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "",
+		})
+	})
+	return nil
+}
+
+func (a *act) checkpointInBackground() error {
+	op, err := a.call(command{line: fmt.Sprintf("checkpoint %s --wait=false", a.cluster), reports: true})
+	if err != nil {
+		return err
+	}
+	return a.run("operations %s %s", a.pick("wait", "cancel"), op.ID)
+}
+
+func (a *act) drain() error {
+	_, err := a.call(command{line: "checkpoints drain " + a.cluster, reports: true, excuse: a.inDoubt})
+	return err
+}
+
+// inDoubt excuses a command that needs a transient checkpoint which the walk may have destroyed.
+func (a *act) inDoubt(r *refusal) (doubt bool) {
+	a.note(func(t *turn) {
+		doubt = slices.ContainsFunc(slices.Concat(a.model.Checkpoints(a.cluster), t.Listed), func(c model.Checkpoint) bool {
+			return a.model.Doubtful(c, t.Wiped...) && strings.Contains(r.Error(), c.ID)
+		})
+	})
+	return doubt
+}

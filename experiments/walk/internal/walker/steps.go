@@ -1,0 +1,110 @@
+package walker
+
+import (
+	"slices"
+
+	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/rig"
+	"fermata/protocol/failpoint"
+)
+
+// step is something that the walk does. To add one, write its function, and add a row to steps.
+type step struct {
+	name   string
+	role   plan.Role
+	weight int
+	traits traits
+	points []failpoint.Point // that it may reach
+	run    func(*act) error  // returns errSkipped if it has nothing to work on
+}
+
+type traits int
+
+const (
+	staple    traits = 1 << iota // see plan.Option
+	tiered                       // needs tiers
+	saved                        // the cluster first gets a stable checkpoint, unless it has one
+	undrained                    // likewise a transient one, if there are tiers
+	leads                        // always begins before the step that it disturbs
+	lasts                        // often does
+)
+
+var steps = []step{
+	{"checkpoint", plan.Work, 24, staple, roundPoints, (*act).checkpoint},
+	{"background", plan.Work, 4, 0, roundPoints, (*act).checkpointInBackground},
+	{"transient", plan.Work, 32, staple | tiered, transientPoints, (*act).transient},
+	{"drain", plan.Work, 16, tiered | undrained, drainPoints, (*act).drain},
+	{"schedule", plan.Work, 6, 0, transientPoints, (*act).schedule},
+	{"trickle", plan.Work, 4, 0, nil, (*act).trickle},
+	{"retention", plan.Work, 3, 0, nil, (*act).retention},
+	{"recovery", plan.Work, 3, 0, nil, (*act).switchRecovery},
+	{"wait", plan.Work, 4, 0, transientPoints, (*act).letRun},
+
+	{"rollback", plan.Work, 28, staple | saved, restorePoints, (*act).rollBack},
+	{"move", plan.Work, 14, saved | undrained, restorePoints, (*act).relocate},
+	{"restart", plan.Work, 8, saved, restorePoints, (*act).restart},
+	{"dry-run", plan.Work, 6, saved, nil, (*act).dryRun},
+	{"follow", plan.Solo, 2, saved, nil, (*act).followConsole},
+	{"branch", plan.Work, 6, saved, restorePoints, (*act).branch},
+	{"boot", plan.Work, 2, 0, restorePoints, (*act).boot},
+	{"node-drain", plan.Work, 4, 0, slices.Concat(roundPoints, restorePoints), (*act).drainNode},
+	{"delete-cluster", plan.Work, 4, saved | undrained, drainPoints, (*act).deleteCluster},
+
+	{"delete", plan.Work, 8, saved, nil, (*act).deleteCheckpoint},
+	{"prune", plan.Work, 16, saved, nil, (*act).prune},
+	{"compact", plan.Work, 6, saved, nil, (*act).compact},
+	{"export-import", plan.Work, 4, saved, nil, (*act).exportAndImport},
+	{"verify", plan.Work, 4, saved, nil, (*act).verify},
+
+	{"inject-wire", plan.Work, 6, lasts, nil, (*act).injectWire},
+	{"inject-guest", plan.Work, 3, lasts, nil, (*act).injectGuest},
+	{"inject-disk", plan.Work, 4, lasts, nil, (*act).injectDisk},
+	{"inject-reset", plan.Work, 3, lasts, nil, (*act).injectReset},
+	{"guest-crash", plan.Solo, 2, 0, nil, (*act).crashGuest},
+	{"flip", plan.Solo, 0, 0, nil, (*act).flip},
+
+	{"cancel", plan.Rider, 24, 0, nil, (*act).cancel},
+	{"failpoint", plan.Rider, 24, leads, nil, (*act).failAtPoint},
+	{"kill-coordinator", plan.Fault, 2, 0, nil, kill(rig.Coordinator)},
+	{"kill-agent", plan.Fault, 4, 0, nil, kill(rig.Agent)},
+	{"kill-data-plane", plan.Fault, 2, 0, nil, kill(rig.DataPlane)},
+	{"kill-watchdog", plan.Fault, 2, 0, nil, kill(rig.Watchdog)},
+	{"kill-filler", plan.Fault, 4, 0, nil, kill(rig.Filler)},
+	{"kill-gateway", plan.Fault, 2, 0, nil, kill(rig.Gateway)},
+	{"kill-sentry", plan.Fault, 1, 0, nil, (*act).killSentry},
+	{"kill-qemu", plan.Fault, 4, saved, nil, kill(rig.QEMU)},
+	{"kill-node", plan.Fault, 3, saved, nil, (*act).killNode},
+	{"freeze", plan.Fault, 2, lasts, nil, (*act).freeze},
+	{"cut-off", plan.Fault, 3, lasts, nil, (*act).cutOff},
+	{"tier-full", plan.Fault, 6, lasts | tiered, nil, fill(rig.Tier)},
+	{"tier-absent", plan.Fault, 4, lasts | tiered, nil, hide(rig.Tier)},
+	{"state-full", plan.Fault, 3, lasts, nil, fill(rig.State)},
+	{"state-absent", plan.Fault, 2, lasts, nil, hide(rig.State)},
+	{"repo-full", plan.Fault, 5, lasts, nil, fill(rig.Repository)},
+	{"repo-absent", plan.Fault, 4, lasts, nil, hide(rig.Repository)},
+	{"etcd-restore", plan.Solo, 1, 0, nil, (*act).restoreEtcd},
+}
+
+// Names returns the names of the steps that seeds choose from.
+func Names() (names []string) {
+	for _, s := range steps {
+		if s.weight > 0 {
+			names = append(names, s.name)
+		}
+	}
+	return names
+}
+
+func stepNamed(name string) step {
+	return steps[slices.IndexFunc(steps, func(s step) bool { return s.name == name })]
+}
+
+// options returns the steps that the settings allow.
+func (w *walker) options() (all []plan.Option) {
+	for _, s := range steps {
+		if s.weight > 0 && (s.traits&tiered == 0 || w.Settings.TierMiB > 0) {
+			all = append(all, plan.Option{Name: s.name, Role: s.role, Weight: s.weight, Staple: s.traits&staple != 0})
+		}
+	}
+	return all
+}

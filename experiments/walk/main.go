@@ -1,0 +1,142 @@
+// Command walk takes seeded random steps on real guests, disturbs them, and checks that no guest is ever wrong and no
+// checkpoint lost. README.md describes the steps, the oracles and the report.
+//
+//	go run ./experiments/walk [-seed 1] [-seeds 4] [-steps 100] [-parallel 2]
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/experiments/labrun"
+	"fermata/experiments/result"
+	"fermata/experiments/walk/internal/guest"
+	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/walker"
+)
+
+// options holds the flags.
+type options struct {
+	walker.Config // of the first seed
+
+	seeds, parallel    int
+	limit              time.Duration
+	keepGoing, verbose bool
+	bundle             string
+	repeat             string // the flags that a repetition of one seed needs
+}
+
+func main() {
+	if rig.IsIsolated() {
+		os.Exit(result.Main("walk", serveSeed))
+	}
+	os.Exit(result.Main("walk", run))
+}
+
+func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) {
+	flags := flag.NewFlagSet("walk", flag.ContinueOnError)
+	flags.SetOutput(stderr)
+	flags.Uint64Var(&o.Seed, "seed", 1, "the first seed")
+	flags.IntVar(&o.seeds, "seeds", 1, "number of seeds")
+	flags.IntVar(&o.Steps, "steps", 100, "number of steps for each seed")
+	flags.IntVar(&o.parallel, "parallel", 2, "number of seeds that run at once")
+	flags.DurationVar(&o.limit, "for", 0, "begin no step after this `time`")
+	flags.BoolVar(&o.keepGoing, "keep-going", false, "go on to further seeds after a failure")
+	flags.BoolVar(&o.verbose, "v", false, "print each step, command and event")
+	flags.StringVar(&o.Dir, "dir", os.TempDir(), "`directory` that keeps the logs of failed seeds")
+	flags.StringVar(&o.Fermata, "fermata", "", "the `binary` to test; default: this tree, with failpoints")
+	flags.StringVar(&o.Kernel, "guest", "", "the guest's `kernel` from -bundle; default: compile it")
+	flags.StringVar(&o.bundle, "bundle", "", "only write fermata and guest to this `directory`, for another machine")
+	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
+	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
+	without := flags.String("without", "", "`steps` to leave out, with commas")
+	asJSON, err = result.ParseFlags(flags, args, func() error {
+		o.Without = strings.FieldsFunc(*without, func(c rune) bool { return c == ',' })
+		return o.check()
+	})
+	flags.Visit(func(f *flag.Flag) {
+		if slices.Contains([]string{"fermata", "guest", "accel", "slow", "without"}, f.Name) {
+			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
+		}
+	})
+	return o, asJSON, err
+}
+
+func (o options) check() (err error) {
+	if min(o.seeds, o.Steps, o.parallel, o.Slow) < 1 || o.limit < 0 {
+		err = errors.New("-seeds, -steps, -parallel, -slow and -for must be positive")
+	}
+	if o.Accel != "tcg" && o.Accel != "kvm" {
+		err = errors.Join(err, fmt.Errorf("-accel %s: want tcg or kvm", o.Accel))
+	}
+	optional := slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
+	for _, name := range o.Without {
+		if !slices.Contains(optional, name) {
+			err = errors.Join(err, fmt.Errorf("-without %s: want some of %s", name, strings.Join(optional, ", ")))
+		}
+	}
+	return err
+}
+
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
+	o, asJSON, err := parse(args, stderr)
+	if err != nil {
+		return err
+	}
+	if o.bundle != "" {
+		return o.build(ctx, o.bundle)
+	}
+	if err := result.Need([]string{result.QEMU, "ip", "nsenter", "mount"}); err != nil {
+		return err
+	}
+	programs, err := os.MkdirTemp("", "fermata-walk-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(programs)
+	if err := o.build(ctx, programs); err != nil {
+		return err
+	}
+	r, err := walkSeeds(ctx, o, stderr)
+	if asJSON {
+		err = errors.Join(err, json.NewEncoder(stdout).Encode(r))
+	} else {
+		r.print(stdout)
+	}
+	if len(r.Failures) > 0 {
+		err = errors.Join(err, fmt.Errorf("%d of %d seeds have failed", len(r.Failures), r.Seeds))
+	}
+	return err
+}
+
+// build writes the programs that no flag names to dir, and makes all paths absolute.
+func (o *options) build(ctx context.Context, dir string) (err error) {
+	for _, path := range []*string{&dir, &o.Dir, &o.Fermata, &o.Kernel} {
+		if *path != "" {
+			if *path, err = filepath.Abs(*path); err != nil {
+				return err
+			}
+		}
+	}
+	if err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(o.Dir, 0o755)); err != nil {
+		return err
+	}
+	if o.Fermata == "" {
+		o.Fermata = filepath.Join(dir, "fermata")
+		err = labrun.Build(ctx, o.Fermata, "failpoints")
+	}
+	if o.Kernel == "" && err == nil {
+		o.Kernel = filepath.Join(dir, "guest")
+		err = guest.Build(ctx, o.Kernel)
+	}
+	return err
+}

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/experiments/result"
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/walker"
+)
+
+const (
+	logName = "walk.log"
+	// brokenWalk is the kind of a failure for which Fermata is not to blame.
+	brokenWalk model.Kind = "broken-walk"
+)
+
+// outcome is what the process of a seed reports.
+type outcome struct {
+	Tally   walker.Tally
+	Finding *model.Finding
+	logs    string // their directory, if there is a finding
+}
+
+// walkSeeds walks the seeds, some at a time. After a failure, those that have begun go on.
+func walkSeeds(ctx context.Context, o options, progress io.Writer) (report, error) {
+	begun, note := time.Now(), result.Notes(progress)
+	if o.limit > 0 {
+		o.Until = begun.Add(o.limit)
+	}
+	if !o.verbose {
+		progress = io.Discard
+	}
+	var mu sync.Mutex // guards r
+	r := report{Tally: walker.NewTally(), Failures: []failure{}}
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(o.parallel)
+	for i := range o.seeds {
+		all.Go(func() error {
+			mu.Lock()
+			enough := len(r.Failures) > 0 && !o.keepGoing || o.limit > 0 && time.Now().After(o.Until)
+			mu.Unlock()
+			if enough || ctx.Err() != nil {
+				return ctx.Err()
+			}
+			cfg := o.Config
+			cfg.Seed += uint64(i)
+			cfg.Settings = plan.Draw(cfg.Seed)
+			out, err := walkSeed(ctx, cfg, progress)
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			r.Add(out.Tally)
+			r.Seeds, r.Seconds = r.Seeds+1, time.Since(begun).Seconds()
+			if out.Finding == nil {
+				note("seed %d has passed %d steps", cfg.Seed, out.Tally.Moves)
+				return nil
+			}
+			note("seed %d has failed after %d steps: %v", cfg.Seed, out.Tally.Moves, out.Finding)
+			r.Failures = append(r.Failures, failure{
+				Finding: *out.Finding, Seed: cfg.Seed, Steps: out.Tally.Moves, Seconds: r.Seconds, Logs: out.logs,
+				Repeat: fmt.Sprintf("go run ./experiments/walk -v -seed %d -steps %d%s", cfg.Seed, cfg.Steps, o.repeat),
+			})
+			return nil
+		})
+	}
+	err := all.Wait()
+	return r, err
+}
+
+// walkSeed walks one seed in a process of its own, and in a new directory below that of cfg.
+func walkSeed(ctx context.Context, cfg walker.Config, progress io.Writer) (out outcome, err error) {
+	if cfg.Dir, err = os.MkdirTemp(cfg.Dir, fmt.Sprintf("walk-%d-", cfg.Seed)); err != nil {
+		return out, err
+	}
+	defer func() {
+		if out.logs = cfg.Dir; out.Finding == nil {
+			err = errors.Join(err, os.RemoveAll(cfg.Dir))
+		}
+	}()
+	log, err := os.Create(filepath.Join(cfg.Dir, logName))
+	if err != nil {
+		return out, err
+	}
+	defer log.Close()
+	request, err := json.Marshal(cfg)
+	if err != nil {
+		return out, err
+	}
+	cmd, err := rig.Isolated(ctx)
+	if err != nil {
+		return out, err
+	}
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(request), io.MultiWriter(log, progress)
+	reply, err := cmd.Output()
+	if err == nil {
+		err = json.Unmarshal(reply, &out)
+	}
+	if err != nil && ctx.Err() == nil {
+		out.Finding = &model.Finding{Kind: brokenWalk, Text: err.Error()}
+	}
+	return out, ctx.Err()
+}
+
+// serveSeed is the other side of walkSeed.
+func serveSeed(ctx context.Context, _ []string, stdout, stderr io.Writer) error {
+	var cfg walker.Config
+	if err := json.NewDecoder(os.Stdin).Decode(&cfg); err != nil {
+		return err
+	}
+	tally, err := walker.Walk(ctx, cfg, stderr)
+	out := outcome{Tally: tally}
+	if err != nil && !errors.As(err, &out.Finding) {
+		out.Finding = &model.Finding{Kind: brokenWalk, Text: err.Error()}
+	}
+	return json.NewEncoder(stdout).Encode(out)
+}
