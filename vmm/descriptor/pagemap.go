@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -86,25 +85,12 @@ func isProcessMemory(f *os.File) bool {
 	return is
 }
 
-// mapsFile reports whether the memory of a process at an address is the mapping of a file (proc_pid_maps(5)).
-func mapsFile(mem *os.File, addr uint64) (bool, error) {
-	maps, err := os.ReadFile(filepath.Join(filepath.Dir(mem.Name()), "maps"))
-	for line := range strings.Lines(string(maps)) {
-		var begin, end, offset, inode uint64
-		var mode, device string
-		_, err := fmt.Sscanf(line, "%x-%x %s %x %s %d", &begin, &end, &mode, &offset, &device, &inode)
-		if err == nil && addr >= begin && addr < end {
-			return inode != 0, nil
-		}
-	}
-	return false, err
-}
-
-// anonymousData is Data for anonymous memory of a process. A page is a hole if it does not exist, or if it is
-// the kernel's shared page of zeros.
+// anonymousData is Data for private memory of a process. A page is a hole if neither the process nor a file that it
+// maps there has it, or if it is the kernel's shared page of zeros.
 func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
-	if file, err := mapsFile(mem, uint64(base)); err != nil || file { // the file has pages that the process has not mapped
-		return extent.Of(extent.Extent{Len: size}.RoundOut(pageBytes)), err
+	below, err := mappedData(filepath.Dir(mem.Name()), base, size)
+	if err != nil || below.Bytes() >= size {
+		return below, err
 	}
 	pagemap, err := os.Open(filepath.Join(filepath.Dir(mem.Name()), "pagemap"))
 	if err != nil {
@@ -120,7 +106,7 @@ func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
 		}
 		for i := range table.Len() {
 			e := table.At(i)
-			if e&entrySwapped == 0 && (e&entryPresent == 0 || zeros != 0 && e&entryFrame == zeros) {
+			if e.Vacant(false) || e&entryPresent != 0 && zeros != 0 && e&entryFrame == zeros {
 				continue
 			}
 			if at := off + int64(i)*pageBytes; at != run.End() {
@@ -131,7 +117,7 @@ func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
 		}
 	}
 	set.Add(run)
-	return set, nil
+	return set.Union(below), nil
 }
 
 // zeroFrame returns the page frame that the kernel maps when a process reads anonymous memory that it has
