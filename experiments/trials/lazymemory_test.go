@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -116,6 +117,19 @@ func TestLazyMemory(t *testing.T) {
 		r.check(err)
 		r.checkpoint("--mode", "stop") // it waits for the rest
 		r.settled()
+		r.exchanging(stepBudget)
+	})
+	r.part("state_dir is away", func(r restoreRig) {
+		r.slowly("--from", last)
+		begun, guests := time.Now(), filepath.Join(r.Dir, "nodes", "n1", "state", "guests")
+		r.check(os.Rename(guests, guests+".away"))
+		back := sync.OnceFunc(func() { r.check(os.Rename(guests+".away", guests)) })
+		defer back()
+		r.awaitEvent(history.GuestWaiting, begun)
+		r.wantMissing()
+		back()
+		_, err := r.AwaitCalm(r.Context(), stepBudget, r.cluster)
+		r.check(err)
 		r.exchanging(stepBudget)
 	})
 	r.part("repository hangs", func(r restoreRig) {
