@@ -211,6 +211,7 @@ func TestOverlay_LikeQEMU(t *testing.T) {
 			}
 			delete(info, "filename")
 			delete(info, "actual-size")
+			delete(info, "children") // newer versions repeat both there
 			return fmt.Sprint(info)
 		}
 		if got, want := describe(ours), describe(theirs); got != want {

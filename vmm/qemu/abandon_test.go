@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
@@ -74,8 +75,17 @@ func TestReloadDevices_NeverRunsOldCode(t *testing.T) {
 }
 
 func TestAbandon_NoDeviceWritesToMemoryThatWasPutBack(t *testing.T) {
+	t.Run("tcg", func(t *testing.T) { rollBackSender(t, qemu.TCG) })
+	t.Run("kvm", func(t *testing.T) {
+		mustrun.Need(t, mustrun.KVM)
+		rollBackSender(t, qemu.KVM)
+	})
+}
+
+func rollBackSender(t *testing.T, accel qemu.Accel) {
 	const offered = 0x304000 + 4096 + 2 // the index of the program's ring of frames to send; see guest.S
 	c := smallConfig(t, "sender")
+	c.Accel = accel
 	card, peer, err := vmmtest.SocketPair()
 	must(t, err)
 	t.Cleanup(func() { must(t, errors.Join(card.Close(), peer.Close())) })

@@ -263,13 +263,13 @@ func TestAdopt_RefusesWhatItCannotCapture(t *testing.T) {
 }
 
 // TestAdopt_RefusesWhatQEMUCannotSave uses devices with which xen-save-devices-state would
-// crash QEMU or lose state.
+// crash QEMU or lose state. QEMU 11.1 can save an nvme, unless that has a memory buffer.
 func TestAdopt_RefusesWhatQEMUCannotSave(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU)
 	disk := filepath.Join(t.TempDir(), "disk")
 	must(t, os.WriteFile(disk, make([]byte, 1<<20), 0o600))
 	for device, args := range map[string][]string{
-		"nvme":    {"-drive", "if=none,id=d,read-only=on,format=raw,file=" + disk, "-device", "nvme,drive=d,serial=1"},
+		"nvme":    {"-drive", "if=none,id=d,read-only=on,format=raw,file=" + disk, "-device", "nvme,drive=d,serial=1,cmb_size_mb=1"},
 		"usb-mtp": {"-device", "usb-ehci", "-device", "usb-mtp,rootdir=" + t.TempDir()},
 		"usb-uas": {"-device", "usb-ehci", "-device", "usb-uas"},
 	} {
@@ -303,7 +303,7 @@ func TestAdopt_NoticesWhatIsPluggedInLater(t *testing.T) {
 			{"object-add", map[string]any{"qom-type": "memory-backend-ram", "id": "hotram", "size": 128 << 20}},
 			{"device_add", map[string]any{"driver": "pc-dimm", "id": "dimm", "memdev": "hotram"}},
 		}, vmm.ErrForeign, "hotram"},
-		{"nvme", []command{node, {"device_add", map[string]any{"driver": "nvme", "drive": "hot", "serial": "1", "bus": "root1"}}}, vmm.ErrUnsavable, "nvme"},
+		{"nvme", []command{node, {"device_add", map[string]any{"driver": "nvme", "drive": "hot", "serial": "1", "cmb_size_mb": 1, "bus": "root1"}}}, vmm.ErrUnsavable, "QEMU cannot save it"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			own := filepath.Join(t.TempDir(), "owner")
