@@ -58,6 +58,10 @@ func (s *site) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	media := s.manual[makePackage] + mediaScript
+	if s.walk > 0 {
+		media = walkMediaScript
+	}
 	var root string
 	all, building := errgroup.WithContext(ctx)
 	all.Go(func() (err error) {
@@ -66,7 +70,7 @@ func (s *site) build(ctx context.Context) error {
 	})
 	all.Go(func() error {
 		// QEMU 7.2 emulates SVM, too, but the machines' kernel has crashed under it.
-		script := "make qemu-newer\n" + clockScript + s.manual[makePackage] + mediaScript
+		script := "make qemu-newer\n" + clockScript + media
 		return s.onHost(building, script, s.dir, fmt.Sprint(s.short))
 	})
 	if err := all.Wait(); err != nil {

@@ -78,16 +78,20 @@ func perform(ctx context.Context, o options, progress io.Writer) (shown []string
 		}
 		err = errors.Join(err, os.RemoveAll(s.dir))
 	}()
-	s.note("building the package, and the machines' root file system unless build/site has it")
+	s.note("building the programs, and the machines' root file system unless build/site has it")
 	if err := s.build(ctx); err != nil {
 		return nil, err
 	}
-	for _, st := range steps {
+	chosen := steps
+	if s.walk > 0 {
+		chosen = walkSteps
+	}
+	for _, st := range chosen {
 		if st.long && s.short {
 			continue
 		}
 		s.note("%s", st.title)
-		limited, cancel := context.WithTimeout(ctx, stepBudget)
+		limited, cancel := context.WithTimeout(ctx, stepBudget+time.Duration(s.walk)*time.Minute)
 		err := st.run(s, limited)
 		cancel()
 		if err != nil {

@@ -31,6 +31,10 @@ type Option struct {
 	Role   Role
 	Weight int  // relative to the others
 	Staple bool // no seed switches it off, because little can be found without it
+
+	Claims   bool // it takes the cluster for itself
+	Reveals  bool // it relies on what earlier steps have left
+	Subjects uint // a bit for each part of the installation that it works on
 }
 
 // Move is a step, and what happens beside it.
@@ -50,13 +54,14 @@ type Chooser struct {
 	options []Option
 	// The shares of work that are disturbed, and that overlap other work.
 	disturbed, overlapped float64
+	suspect               bool // the previous move was not plain work
 }
 
 // NewChooser switches a random part of the options off, and favours some of the rest. A few steps then meet each other
 // often, which they would not among all (swarm testing). One option must be staple work.
 func NewChooser(seed uint64, options []Option) *Chooser {
 	r := rand.New(rand.NewPCG(seed, movesStream))
-	c := &Chooser{rand: r, disturbed: Pick(r, 0.15, 0.3, 0.45), overlapped: Pick(r, 0.1, 0.2, 0.4)}
+	c := &Chooser{rand: r, disturbed: Pick(r, 0.3, 0.5, 0.7), overlapped: Pick(r, 0.15, 0.3, 0.4)}
 	on := Pick(r, 0.4, 0.6, 0.8)
 	for _, o := range options {
 		if o.Weight *= Pick(r, 1, 1, 3); r.Float64() < on || o.Staple {
@@ -70,28 +75,54 @@ func NewChooser(seed uint64, options []Option) *Chooser {
 
 // Next returns the next move.
 func (c *Chooser) Next() Move {
-	step, _ := c.draw(Work, Fault, Solo)
-	if step.Role == Fault { // a fault finds more beside work than alone
-		step, _ = c.draw(Work, Fault, Solo)
+	// What a disturbed step has left behind shows only if something relies on it before the next checkpoint.
+	if c.suspect && c.rand.IntN(3) > 0 {
+		c.suspect = false
+		if step, ok := c.draw(func(o Option) int { return when(o.Reveals, 1) }); ok {
+			return Move{Step: step.Name, Seed: c.rand.Uint64()}
+		}
 	}
+	step, _ := c.draw(func(o Option) int {
+		return when(o.Role != Rider, 1) + when(o.Role == Work && !o.Reveals || o.Role == Solo, 2)
+	})
 	m := Move{Step: step.Name, Seed: c.rand.Uint64()}
 	add := func(share float64, roles ...Role) {
-		if o, ok := c.draw(roles...); ok && step.Role == Work && c.rand.Float64() < share {
+		o, ok := c.draw(func(o Option) int { return when(slices.Contains(roles, o.Role), affinity(step, o)) })
+		if ok && step.Role == Work && c.rand.Float64() < share {
 			m.Beside = append(m.Beside, o.Name)
 		}
 	}
-	add(c.overlapped, Work)
-	add(c.disturbed, Fault, Rider)
+	add(c.overlapped*float64(1+when(!step.Claims, 1)), Work)
+	add(c.disturbed/float64(1+len(m.Beside)), Fault, Rider)
+	c.suspect = len(m.Beside) > 0 || step.Role != Work
 	return m
 }
 
-func (c *Chooser) draw(roles ...Role) (chosen Option, ok bool) {
+// affinity says how much two steps have to do with each other.
+func affinity(a, b Option) int {
+	switch {
+	case a.Claims && b.Claims, a.Name == b.Name: // one just refuses the other, or waits
+		return 1
+	case a.Subjects&b.Subjects != 0:
+		return 16
+	}
+	return 4
+}
+
+func when(condition bool, n int) int {
+	if condition {
+		return n
+	}
+	return 0
+}
+
+// draw chooses an option by its weight times a factor.
+func (c *Chooser) draw(factor func(Option) int) (chosen Option, ok bool) {
 	total := 0
 	for _, o := range c.options {
-		if slices.Contains(roles, o.Role) {
-			if total += o.Weight; c.rand.IntN(total) < o.Weight {
-				chosen = o
-			}
+		weight := o.Weight * factor(o)
+		if total += weight; weight > 0 && c.rand.IntN(total) < weight {
+			chosen = o
 		}
 	}
 	return chosen, total > 0

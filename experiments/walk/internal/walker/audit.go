@@ -3,8 +3,11 @@ package walker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"time"
 
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
@@ -37,6 +40,23 @@ func (w *walker) audit(ctx context.Context, r *rand.Rand, newest int) error {
 	return w.rest(ctx, r)
 }
 
+// awaitScheduled checks that automatic checkpoints still reach the repository.
+func (a *act) awaitScheduled() error {
+	begun := time.Now()
+	if err := a.setPolicy("--every 1s"); err != nil {
+		return unexcused(err)
+	}
+	isNew := func(c model.Checkpoint) bool {
+		return c.Cluster == a.cluster && !c.Transient && c.Cut.From.After(begun)
+	}
+	return a.await(a.ctx, model.Stuck, func() error {
+		if err := a.list(a.ctx); err != nil || slices.ContainsFunc(a.turn.Listed, isNew) {
+			return err
+		}
+		return errors.New("the schedule adds no stable checkpoint")
+	})
+}
+
 // openFiles returns the number of descriptors of each host's daemon.
 func (w *walker) openFiles() (counts []int) {
 	for _, h := range w.rig.Hosts() {
@@ -49,6 +69,9 @@ func (w *walker) openFiles() (counts []int) {
 func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 	w.log("END")
 	a := w.alone(ctx, original)
+	if err := a.awaitScheduled(); err != nil {
+		return err
+	}
 	clear(w.checked)
 	if err := w.audit(ctx, a.rand, 4); err != nil {
 		return err

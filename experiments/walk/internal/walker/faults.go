@@ -28,6 +28,23 @@ func (a *act) hold(undo rig.Undo, err error) error {
 	return undo()
 }
 
+// holdOn holds a fault on one of the hosts, or on all.
+func (a *act) holdOn(hosts []*rig.Host, strike func(*rig.Host) (rig.Undo, error)) error {
+	if a.oneIn(2) {
+		hosts = []*rig.Host{plan.Pick(a.rand, hosts...)}
+	}
+	undoAll := func() error { return nil }
+	for _, h := range hosts {
+		undo, err := strike(h)
+		if err != nil {
+			return err
+		}
+		undoOthers := undoAll
+		undoAll = func() error { return errors.Join(undo(), undoOthers()) }
+	}
+	return a.hold(undoAll, nil)
+}
+
 // away notes that others may not reach a host.
 func (a *act) away(h *rig.Host, why string) {
 	a.log("  %s: %s", h.Name, why)
@@ -56,6 +73,21 @@ func kill(role rig.Role) func(*act) error {
 			}
 		}
 		return errSkipped
+	}
+}
+
+// killFiller first makes sure that there is one, unless it disturbs another step.
+func (a *act) killFiller() error {
+	if !a.shared {
+		if err := a.restore("rollback", "", a.lazily()+a.placement()); err != nil {
+			return err
+		}
+	}
+	for {
+		if err := kill(rig.Filler)(a); err == nil || !a.shared || a.isOver() {
+			return err
+		}
+		a.sleep(50 * time.Millisecond)
 	}
 }
 
@@ -95,20 +127,24 @@ func (a *act) cutOff() error {
 
 func fill(v rig.Volume) func(*act) error {
 	return func(a *act) error {
-		n := a.node()
-		a.log("  %s is full", n.Dir(v))
-		return a.hold(n.Fill(v, plan.Pick[uint64](a.rand, 0, 0, 4, 64)))
+		free := plan.Pick[uint64](a.rand, 0, 0, 4, 64)
+		return a.holdOn(a.rig.Nodes, func(h *rig.Host) (rig.Undo, error) {
+			a.log("  %s has %d free pages", h.Dir(v), free)
+			return h.Fill(v, free)
+		})
 	}
 }
 
 func hide(v rig.Volume) func(*act) error {
 	return func(a *act) error {
-		h := a.node()
+		hosts := a.rig.Nodes
 		if v == rig.Repository {
-			h = a.host()
+			hosts = a.rig.Hosts()
 		}
-		a.log("  %s lacks %s", h.Name, h.Dir(v))
-		return a.hold(h.Hide(a.ctx, v))
+		return a.holdOn(hosts, func(h *rig.Host) (rig.Undo, error) {
+			a.log("  %s lacks %s", h.Name, h.Dir(v))
+			return h.Hide(a.ctx, v)
+		})
 	}
 }
 

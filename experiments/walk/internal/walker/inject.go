@@ -69,6 +69,3 @@ func (a *act) crashGuest() error {
 	a.note(func(t *turn) { t.awaited = append(t.awaited, "guest-reset") })
 	return nil
 }
-
-// flip makes a guest wrong. No seed chooses it: it shows that the walk can fail.
-func (a *act) flip() error { return a.inject(a.pick(a.guests...), "flip --memory 0x400000+4MiB") }

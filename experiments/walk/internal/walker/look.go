@@ -87,7 +87,7 @@ func (w *walker) clusterNamed(name string) *api.Cluster {
 
 // collect completes the turn with the checkpoints and events. Events are stored a little later than they happen.
 func (w *walker) collect(ctx context.Context) error {
-	end := time.Now().Add(w.patience() / 4)
+	end := time.Now().Add(w.patience() / 6)
 	return w.await(ctx, model.Stuck, func() error {
 		late := time.Now().After(end)
 		if err := cmp.Or(w.list(ctx), w.readEvents(ctx)); err != nil {

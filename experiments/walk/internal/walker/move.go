@@ -85,6 +85,9 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 
 // prepare gives a cluster the checkpoints that a step wants.
 func (a *act) prepare(wants traits) error {
+	if a.oneIn(5) {
+		wants &^= undrained
+	}
 	for range 2 { // the first transient checkpoint of a run becomes a stable one
 		var err error
 		switch stable := len(a.stable()); {

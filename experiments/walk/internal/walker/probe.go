@@ -33,6 +33,10 @@ func (w *walker) probeAll(ctx context.Context, work guest.Work) error {
 		var all errgroup.Group
 		for _, g := range c.GetGuests() {
 			all.Go(func() error {
+				// A new stamp whose answer gets lost would wipe out the evidence.
+				if _, err := w.probe(c, g, 0, 0); err != nil {
+					return err
+				}
 				a, err := w.probe(c, g, stamp, work|w.dueCheck(c, g))
 				if err != nil || a.Heard == stamp {
 					return err

@@ -98,11 +98,15 @@ func (a *act) stable() []model.Checkpoint {
 	return slices.DeleteFunc(a.model.Checkpoints(a.cluster), func(c model.Checkpoint) bool { return c.Transient })
 }
 
-func (a *act) loading() string {
-	lazy := "--lazy"
+func (a *act) lazily() string {
 	if slices.Contains(a.Settings.Nodes, plan.Huge) { // such a node refuses it
-		lazy = "--lazy-disks"
+		return "--lazy-disks"
 	}
+	return "--lazy"
+}
+
+func (a *act) loading() string {
+	lazy := a.lazily()
 	return a.pick("", "", lazy, lazy, lazy, "--eager", "--lazy-disks")
 }
 

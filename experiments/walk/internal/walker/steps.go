@@ -22,75 +22,80 @@ type traits int
 
 const (
 	staple    traits = 1 << iota // see plan.Option
+	claims                       // likewise
+	reveals                      // likewise
 	tiered                       // needs tiers
 	saved                        // the cluster first gets a stable checkpoint, unless it has one
-	undrained                    // likewise a transient one, if there are tiers
+	undrained                    // it mostly gets a transient one, too, if there are tiers
 	leads                        // always begins before the step that it disturbs
 	lasts                        // often does
+
+	// The subjects of a step. Steps with a common one meet more often.
+	onTier
+	onRepo
+	onRound
+	onLazy
 )
 
 var steps = []step{
-	{"checkpoint", plan.Work, 24, staple, roundPoints, (*act).checkpoint},
-	{"background", plan.Work, 4, 0, roundPoints, (*act).checkpointInBackground},
-	{"transient", plan.Work, 32, staple | tiered, transientPoints, (*act).transient},
-	{"drain", plan.Work, 16, tiered | undrained, drainPoints, (*act).drain},
+	{"checkpoint", plan.Work, 24, staple | claims | undrained | onRepo | onRound, roundPoints, (*act).checkpoint},
+	{"background", plan.Work, 4, claims | onRepo, roundPoints, (*act).checkpointInBackground},
+	{"transient", plan.Work, 24, staple | tiered | claims | onTier, transientPoints, (*act).transient},
+	{"drain", plan.Work, 18, tiered | undrained | staple | onTier, drainPoints, (*act).drain},
 	{"schedule", plan.Work, 6, 0, transientPoints, (*act).schedule},
-	{"trickle", plan.Work, 4, 0, nil, (*act).trickle},
+	{"trickle", plan.Work, 4, onRepo, nil, (*act).trickle},
 	{"retention", plan.Work, 3, 0, nil, (*act).retention},
 	{"recovery", plan.Work, 3, 0, nil, (*act).switchRecovery},
 	{"wait", plan.Work, 4, 0, transientPoints, (*act).letRun},
 
-	{"rollback", plan.Work, 28, staple | saved, restorePoints, (*act).rollBack},
-	{"move", plan.Work, 14, saved | undrained, restorePoints, (*act).relocate},
-	{"restart", plan.Work, 8, saved, restorePoints, (*act).restart},
-	{"dry-run", plan.Work, 6, saved, nil, (*act).dryRun},
+	{"rollback", plan.Work, 28, staple | saved | claims | reveals, restorePoints, (*act).rollBack},
+	{"move", plan.Work, 14, saved | undrained | claims | onTier | onLazy, restorePoints, (*act).relocate},
+	{"restart", plan.Work, 8, saved | claims | onLazy, restorePoints, (*act).restart},
+	{"dry-run", plan.Work, 6, saved | onRound, nil, (*act).dryRun},
 	{"follow", plan.Solo, 2, saved, nil, (*act).followConsole},
-	{"branch", plan.Work, 6, saved, restorePoints, (*act).branch},
-	{"boot", plan.Work, 2, 0, restorePoints, (*act).boot},
-	{"node-drain", plan.Work, 4, 0, slices.Concat(roundPoints, restorePoints), (*act).drainNode},
-	{"delete-cluster", plan.Work, 4, saved | undrained, drainPoints, (*act).deleteCluster},
+	{"branch", plan.Work, 6, saved | onLazy, restorePoints, (*act).branch},
+	{"boot", plan.Work, 2, claims, restorePoints, (*act).boot},
+	{"node-drain", plan.Work, 4, claims, slices.Concat(roundPoints, restorePoints), (*act).drainNode},
+	{"delete-cluster", plan.Work, 4, saved | undrained | claims | onRepo, drainPoints, (*act).deleteCluster},
 
-	{"delete", plan.Work, 8, saved, nil, (*act).deleteCheckpoint},
-	{"prune", plan.Work, 16, saved, nil, (*act).prune},
-	{"compact", plan.Work, 6, saved, nil, (*act).compact},
-	{"export-import", plan.Work, 4, saved, nil, (*act).exportAndImport},
+	{"delete", plan.Work, 8, saved | onRepo, nil, (*act).deleteCheckpoint},
+	{"prune", plan.Work, 16, saved | staple | reveals, nil, (*act).prune},
+	{"compact", plan.Work, 6, saved | onRepo | onLazy, nil, (*act).compact},
+	{"export-import", plan.Work, 4, saved | onRepo, nil, (*act).exportAndImport},
 	{"verify", plan.Work, 4, saved, nil, (*act).verify},
 
-	{"inject-wire", plan.Work, 6, lasts, nil, (*act).injectWire},
+	{"inject-wire", plan.Work, 6, lasts | onRound, nil, (*act).injectWire},
 	{"inject-guest", plan.Work, 3, lasts, nil, (*act).injectGuest},
-	{"inject-disk", plan.Work, 4, lasts, nil, (*act).injectDisk},
+	{"inject-disk", plan.Work, 4, lasts | onRound, nil, (*act).injectDisk},
 	{"inject-reset", plan.Work, 3, lasts, nil, (*act).injectReset},
 	{"guest-crash", plan.Solo, 2, 0, nil, (*act).crashGuest},
-	{"flip", plan.Solo, 0, 0, nil, (*act).flip},
 
-	{"cancel", plan.Rider, 24, 0, nil, (*act).cancel},
-	{"failpoint", plan.Rider, 24, leads, nil, (*act).failAtPoint},
+	{"cancel", plan.Rider, 24, staple | onRound, nil, (*act).cancel},
+	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
 	{"kill-coordinator", plan.Fault, 2, 0, nil, kill(rig.Coordinator)},
 	{"kill-agent", plan.Fault, 4, 0, nil, kill(rig.Agent)},
 	{"kill-data-plane", plan.Fault, 2, 0, nil, kill(rig.DataPlane)},
-	{"kill-watchdog", plan.Fault, 2, 0, nil, kill(rig.Watchdog)},
-	{"kill-filler", plan.Fault, 4, 0, nil, kill(rig.Filler)},
+	{"kill-watchdog", plan.Fault, 2, onRound, nil, kill(rig.Watchdog)},
+	{"kill-filler", plan.Fault, 4, saved | onLazy, nil, (*act).killFiller},
 	{"kill-gateway", plan.Fault, 2, 0, nil, kill(rig.Gateway)},
 	{"kill-sentry", plan.Fault, 1, 0, nil, (*act).killSentry},
 	{"kill-qemu", plan.Fault, 4, saved, nil, kill(rig.QEMU)},
-	{"kill-node", plan.Fault, 3, saved, nil, (*act).killNode},
+	{"kill-node", plan.Fault, 3, saved | onTier, nil, (*act).killNode},
 	{"freeze", plan.Fault, 2, lasts, nil, (*act).freeze},
 	{"cut-off", plan.Fault, 3, lasts, nil, (*act).cutOff},
-	{"tier-full", plan.Fault, 6, lasts | tiered, nil, fill(rig.Tier)},
-	{"tier-absent", plan.Fault, 4, lasts | tiered, nil, hide(rig.Tier)},
-	{"state-full", plan.Fault, 3, lasts, nil, fill(rig.State)},
+	{"tier-full", plan.Fault, 6, lasts | tiered | onTier, nil, fill(rig.Tier)},
+	{"tier-absent", plan.Fault, 4, lasts | tiered | onTier, nil, hide(rig.Tier)},
+	{"state-full", plan.Fault, 3, lasts | onLazy, nil, fill(rig.State)},
 	{"state-absent", plan.Fault, 2, lasts, nil, hide(rig.State)},
-	{"repo-full", plan.Fault, 5, lasts, nil, fill(rig.Repository)},
-	{"repo-absent", plan.Fault, 4, lasts, nil, hide(rig.Repository)},
+	{"repo-full", plan.Fault, 5, lasts | onRepo, nil, fill(rig.Repository)},
+	{"repo-absent", plan.Fault, 4, lasts | onRepo, nil, hide(rig.Repository)},
 	{"etcd-restore", plan.Solo, 1, 0, nil, (*act).restoreEtcd},
 }
 
-// Names returns the names of the steps that seeds choose from.
+// Names returns the names of all steps.
 func Names() (names []string) {
 	for _, s := range steps {
-		if s.weight > 0 {
-			names = append(names, s.name)
-		}
+		names = append(names, s.name)
 	}
 	return names
 }
@@ -102,8 +107,11 @@ func stepNamed(name string) step {
 // options returns the steps that the settings allow.
 func (w *walker) options() (all []plan.Option) {
 	for _, s := range steps {
-		if s.weight > 0 && (s.traits&tiered == 0 || w.Settings.TierMiB > 0) {
-			all = append(all, plan.Option{Name: s.name, Role: s.role, Weight: s.weight, Staple: s.traits&staple != 0})
+		if s.traits&tiered == 0 || w.Settings.TierMiB > 0 {
+			all = append(all, plan.Option{
+				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),
+				Staple: s.traits&staple != 0, Claims: s.traits&claims != 0, Reveals: s.traits&reveals != 0,
+			})
 		}
 	}
 	return all

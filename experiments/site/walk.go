@@ -1,0 +1,50 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+)
+
+// walkSteps replace the usual steps with -walk. The walk brings its own installation.
+var walkSteps = []step{
+	{"booting the machine", false, (*site).boot},
+	{"walking under KVM", false, (*site).takeWalk},
+}
+
+// walkMediaScript is mediaScript for these steps.
+const walkMediaScript = `export CGO_ENABLED=0
+go build -trimpath -tags failpoints -o "$1/media/" ./experiments/walk
+"$1/media/walk" -bundle "$1/media"
+mke2fs -q -t ext4 -d "$1/media" "$1/media.raw" 512M
+rm -r "$1/media"`
+
+const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow 4 -seed %d -steps %d 2>&1"
+
+// takeWalk passes the walk's output on as it comes, because it takes long.
+func (s *site) takeWalk(ctx context.Context) error {
+	login := s.head.root
+	session, err := login.NewSession()
+	if err != nil {
+		return err
+	}
+	defer session.Close()
+	defer context.AfterFunc(ctx, func() { _ = login.Close() })()
+	out, err := session.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk)); err != nil {
+		return err
+	}
+	lines := bufio.NewScanner(out)
+	for lines.Scan() {
+		s.note("%s", lines.Text())
+	}
+	if err := errors.Join(lines.Err(), session.Wait()); err != nil {
+		return err
+	}
+	s.show("the walk of seed %d passes %d steps under KVM on Linux %s", s.seed, s.walk, s.head.version)
+	return nil
+}

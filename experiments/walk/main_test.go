@@ -1,0 +1,115 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"fermata/experiments/labrun"
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/walker"
+	"fermata/protocol/mustrun"
+)
+
+func TestMain(m *testing.M) {
+	if rig.IsIsolated() {
+		main()
+	}
+	m.Run()
+}
+
+func prepared(t *testing.T, args ...string) options {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("runs whole installations")
+	}
+	mustrun.Need(t, mustrun.Root, mustrun.NetNS, mustrun.QEMU, mustrun.UFFD, mustrun.Tools)
+	o, _, err := parse(append(args, "-slow", "2", "-dir", t.TempDir()), io.Discard)
+	if err == nil {
+		err = o.build(t.Context(), t.TempDir())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// TestWalk is the short form of "make test-long". A busy machine takes fewer steps.
+func TestWalk(t *testing.T) {
+	r, err := walkSeeds(t.Context(), prepared(t, "-for", "2m", "-seeds", "100", "-steps", "50"), t.Output())
+	r.print(t.Output())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range r.Failures {
+		t.Errorf("%s\n%s", f.Repeat, labrun.Tail(filepath.Join(f.Logs, logName)))
+	}
+	if len(r.Seen["ways of loading"]) == 0 {
+		t.Error("no guest was restored")
+	}
+}
+
+// TestWalk_FindsWhatIsWrong puts a script in front of the real binary, which changes what a command does.
+func TestWalk_FindsWhatIsWrong(t *testing.T) {
+	o := prepared(t)
+	for _, c := range []struct {
+		want          model.Kind
+		step, command string
+		instead       string // $f is the binary, with the flag for the rig
+	}{
+		{model.WrongInstant, "rollback", "rollback", `$f "$@" --dry-run`},
+		{model.WrongData, "rollback", "rollback",
+			`$f "$@" --lazy=false; $f inject w flip --guests g2 --memory 0x400000+4MiB >&2`},
+		{model.Rebooted, "rollback", "rollback", `$f "$@"; $f inject w reset --guests g2 >&2`},
+		{model.LostCheckpoint, "compact", "repo", `$f checkpoints delete w@2`},
+	} {
+		t.Run(string(c.want), func(t *testing.T) {
+			t.Parallel()
+			cfg := o.Config
+			cfg.Fermata, cfg.Script = filepath.Join(t.TempDir(), "fermata"), []plan.Move{{Step: c.step}}
+			cfg.Settings = plan.Settings{
+				Nodes: []plan.Memory{plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 16,
+			}
+			script := "#!/bin/sh -e\nf=" + o.Fermata + "\n" +
+				`[ "$3" = ` + c.command + ` ] || exec $f "$@"; f="$f $1 $2"; shift 2; ` + c.instead
+			if err := os.WriteFile(cfg.Fermata, []byte(script), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			out, err := walkSeed(t.Context(), cfg, t.Output())
+			if err != nil || out.Finding == nil || out.Finding.Kind != c.want {
+				t.Errorf("found %v, %v; want %s", out.Finding, err, c.want)
+			}
+		})
+	}
+}
+
+func TestParse(t *testing.T) {
+	for _, line := range []string{"-steps 0", "-accel xen", "-without nothing", "-without checkpoint", "-for -1s"} {
+		if _, _, err := parse(strings.Fields(line), io.Discard); err == nil {
+			t.Errorf("%s was accepted", line)
+		}
+	}
+	o, _, err := parse(strings.Fields("-seeds 9 -without prune,drain -fermata old"), io.Discard)
+	if want := " -fermata=old -without=prune,drain"; err != nil || o.repeat != want {
+		t.Errorf("a repetition gets %q, %v; want %q", o.repeat, err, want)
+	}
+}
+
+func TestReport_ShowsPairsAndFailures(t *testing.T) {
+	r := report{Tally: walker.NewTally(), Failures: []failure{{Finding: model.Finding{Kind: model.Leak}, Repeat: "again"}}}
+	r.Add(walker.Tally{
+		Pairs:    walker.Table[string]{"checkpoint": {"checkpoint": 2, "transient": 1}},
+		Overlaps: walker.Table[string]{"checkpoint": {"transient": 1, "drain": 1}},
+	})
+	var out strings.Builder
+	r.print(&out)
+	for _, want := range []string{" >.#|.", "ordered pairs: 2 of", "FAIL leak", "repeat: again"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the report lacks %q:\n%s", want, &out)
+		}
+	}
+}
