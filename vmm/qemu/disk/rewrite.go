@@ -37,11 +37,22 @@ func (d *Disks) current(disk string) *record {
 	return r
 }
 
-// look returns a Snapshot that only describes a disk, and gives its names to what the caller adds to QEMU.
+// look returns a Snapshot that only describes a disk, and gives its names to what the caller adds to QEMU. It refuses
+// while a snapshot of the disk is in use. One that is closed may still be kept afterwards.
 //
-// Preconditions: the caller holds changing, and no snapshot of the disk is in use.
+// Preconditions: the caller holds changing.
 func (d *Disks) look(ctx context.Context, disk string) (*Snapshot, error) {
-	r := d.current(disk)
+	r := d.records[disk]
+	if r != nil && r.newest != nil {
+		select {
+		case <-r.newest.closed:
+		default:
+			return nil, fmt.Errorf("%w: a checkpoint of disk %s is in progress", vmm.ErrDiskBusy, disk)
+		}
+	}
+	if r == nil || r.newest == nil || r.newest.kept.Load() || r.disturbed != "" {
+		r = d.current(disk)
+	}
 	d.snapshots++
 	s := &Snapshot{disks: d, id: snapshotPrefix + strconv.Itoa(d.snapshots), since: r.kept, record: r}
 	_, err := s.find(ctx, disk)
@@ -51,7 +62,7 @@ func (d *Disks) look(ctx context.Context, disk string) (*Snapshot, error) {
 // Begin makes the next snapshot of a disk report what was written from now on, as if one had been kept. own and data
 // are the disk's vmm.DiskExtents.Own, and that without its zeros; data may be larger.
 //
-// Preconditions: the guest is paused, and no snapshot of the disk is in use.
+// Preconditions: the guest is paused.
 func (d *Disks) Begin(ctx context.Context, disk string, own, data extent.Set) error {
 	if err := d.change(ctx); err != nil {
 		return err
@@ -61,7 +72,7 @@ func (d *Disks) Begin(ctx context.Context, disk string, own, data extent.Set) er
 	if err != nil {
 		return err
 	}
-	s.record.kept = baseline{}
+	s.record.kept, s.record.newest = baseline{}, nil
 	if err := d.Monitor.Batch(ctx, s.addBitmap()); err != nil {
 		return err
 	}
@@ -145,6 +156,7 @@ func (d *Disks) Rewrite(ctx context.Context, disk string) (*Rewriter, error) {
 	}
 	// A device lets nobody else write to its node.
 	s := w.snapshot
+	s.record.newest = nil // nobody can keep it any more, so Close removes it
 	export := readOnlyExport(s.id+view, s.node)
 	export["writable"] = true
 	calls := []*qmp.Call{
