@@ -59,6 +59,7 @@ type chunk struct {
 	data    bool   // the chunk was not a hole at the last full Arm; guarded by mu
 	touched uint64 // 1 + the number of cuts before a unit was last opened, or 0 if none was; guarded by mu
 	writes  writes // guarded by mu
+	wanted  uint64 // the last Arm whose cut takes it even if it is unchanged, or 0; guarded by mu
 
 	// What is known about the guest's way of writing; only speed depends on it:
 	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
@@ -89,7 +90,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 	if ch.seen != c.number {
 		ch.seen = c.number
 		ch.changed, ch.differs = ch.touched > c.base, ch.writes.since(c.base)
-		ch.capturing = ch.changed || c.full && ch.data
+		ch.capturing = ch.changed || c.full && ch.data || ch.wanted != 0 && ch.wanted == c.arm
 		ch.settled = false
 		ch.saved, ch.blocked, ch.images, ch.whole = bitmap{}, bitmap{}, noSlot, nil
 	}

@@ -36,3 +36,21 @@ func (t *Tracker) Touch(block string, parts extent.Set) error {
 	}
 	return err
 }
+
+// Include makes the cut that is armed take parts of a block. Unlike Touch, it has no effect beyond that cut, and
+// Source.Changed does not name them.
+//
+// Concurrency: as for Arm.
+func (t *Tracker) Include(block string, parts extent.Set) error {
+	r, err := t.region(block)
+	if err != nil {
+		return err
+	}
+	for i := range chunksOf(parts) {
+		ch := &r.chunks[i]
+		ch.mu.Lock()
+		ch.wanted = t.arms.Load()
+		ch.mu.Unlock()
+	}
+	return nil
+}
