@@ -97,8 +97,8 @@ func TestRounds_FullScratchFailsTheCheckpointOnly(t *testing.T) {
 	}
 	b.finish(2, false)
 	next := b.checkpoint(3)
-	if why := next.Reports[0].DisksFullReason; why != "data: the previous checkpoint could not be stored" {
-		t.Errorf("the disk was read whole because of %q, want the failed checkpoint", why)
+	if why := next.Reports[0].DisksFullReason; why != "data: first live checkpoint since the cluster was started" {
+		t.Errorf("the disk was read whole because of %q, want the failed checkpoint to change nothing", why)
 	}
 	if got := b.storedDisk(next, 0); !bytes.Equal(got[:2*mib], bytes.Repeat([]byte{1}, 2*mib)) {
 		t.Error("the next checkpoint does not contain what the guest has written")

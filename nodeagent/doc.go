@@ -7,9 +7,11 @@
 //	lifecycle   creates, restores, releases and destroys guests
 //	injector    breaks guests on purpose, and repairs them in time
 //	member      takes part in checkpoint rounds
+//	tracking    (internal) starts and ends the tracking of a guest's writes
 //	lazydisk    looks after disks that are still being copied
 //	wire        connects guests to each other and to the outside world
 //	guest       knows the guests and monitors their state
+//	pages       (internal) owns what is known about a guest's memory and disks
 //	hostfile    opens the files of this node that specifications name
 //	tier        keeps transient checkpoints, and drains them
 //	storage     opens the repository

@@ -290,6 +290,7 @@ func newRig(t *testing.T, guests int, changes ...func(*Config)) *rig {
 			t.Error(err)
 		}
 		for _, g := range c.Guests() {
+			must(g.Pages().Close())
 			g.Unwatch()
 			g.CloseTool()
 		}

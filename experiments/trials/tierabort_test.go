@@ -10,7 +10,7 @@ import (
 	"fermata/protocol/failpoint"
 )
 
-var abortSteps = flag.String("abort-steps", "after-prepare",
+var abortSteps = flag.String("abort-steps", "after-prepare|after-persist",
 	"regular expression for the steps at which TestTier_NodesDie aborts a round before a rollback")
 
 // rollBackAfterAborts lets a direct round fail on one node, and returns to the transient checkpoint before it. The

@@ -13,6 +13,7 @@ import (
 
 	"fermata/nodeagent/hooks"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -49,6 +50,8 @@ type Guest struct {
 
 	struck      struck      // see Marks and TakeTurn
 	incarnation incarnation // see Over and Replaced
+
+	pages atomic.Pointer[pages.Guest] // see Pages
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

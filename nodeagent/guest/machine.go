@@ -109,7 +109,7 @@ func (g *Guest) Detach() error {
 	if g.Machine == nil {
 		return nil
 	}
-	return g.Machine.Detach()
+	return errors.Join(g.Pages().Close(), g.Machine.Detach())
 }
 
 // StorageUses lists the storage of an adopted machine's disks, as far as it can be identified.

@@ -14,7 +14,6 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
-	"fermata/nodeagent/member"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -37,36 +36,27 @@ type builder struct {
 	updates *reporter
 	devices []byte // of image; nil until readDevices has succeeded
 
-	tracked  *member.Restored // nil unless the writes to restored memory are tracked
-	launched *qemu.Machine    // the guest's, once launchIn has started it
-	copied   bool             // see api.CreateGuestsRequest.NewGeneration
-	limited  bool             // see filler.Job
-	kept     *keptGuest       // nil unless the guest is put back in place
-	notKept  error            // why the node's guest of that name is not
+	launched *qemu.Machine // the guest's, once launchIn has started it
+	copied   bool          // see api.CreateGuestsRequest.NewGeneration
+	limited  bool          // see filler.Job
+	earlier  earlier
 }
 
 // make creates the guest, paused and with closed ingress, and adds it to the complete guests.
-func (b *builder) make(ctx context.Context) (err error) {
+func (b *builder) make(ctx context.Context, l loader) (err error) {
 	k, g := b.keeper, b.guest
 	if b.image != nil {
 		if b.saved, err = savedMachine(b.image); err != nil {
 			return err
 		}
 	}
-	// The guest is journalled before anything else of it exists, so that the next agent can clean
-	// up if this one dies.
 	spec, err := encodeSpec(g.Spec)
 	if err != nil {
 		return err
 	}
 	rec := journal.Guest{Cluster: b.cluster.Name, Name: g.Spec.Name, Spec: spec, Epoch: g.Epoch}
-	if b.kept == nil { // otherwise the record of the old guest serves
-		if err := k.Host.Journal.PutGuest(rec); err != nil {
-			return err
-		}
-		if err := ownerOf(g.Spec).start(ctx, b); err != nil {
-			return err
-		}
+	if err := l.start(ctx, b, rec); err != nil {
+		return err
 	}
 	if rec.Machine, err = json.Marshal(g.Machine.State()); err != nil {
 		return fmt.Errorf("encode machine: %w", err)
@@ -74,16 +64,8 @@ func (b *builder) make(ctx context.Context) (err error) {
 	if rec.ExcludedMemory, rec.Zeroed, err = b.hide(ctx); err != nil {
 		return err
 	}
-	if b.kept != nil {
-		if err := b.putBack(ctx); err != nil {
-			return fallback{err}
-		}
-	} else if err := k.Host.Journal.PutGuest(rec); err != nil {
+	if err := l.load(ctx, b, rec); err != nil {
 		return err
-	} else if b.image != nil {
-		if err := b.restore(ctx); err != nil {
-			return err
-		}
 	}
 	g.Image.Store(b.image)
 	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()

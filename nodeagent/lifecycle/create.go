@@ -14,7 +14,6 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
-	"fermata/nodeagent/member"
 	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -68,16 +67,18 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err != nil {
 		return err
 	}
-	kept, notKept := make([]*keptGuest, len(req.Guests)), make([]error, len(req.Guests))
+	earliers := make([]earlier, len(req.Guests))
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoBudget)
 		defer cancel()
-		for _, g := range slices.DeleteFunc(kept, func(g *keptGuest) bool { return g == nil }) {
-			err = errors.Join(err, k.discard(ctx, c, g))
+		for _, e := range earliers {
+			if e.kept != nil {
+				err = errors.Join(err, k.destroyGuest(ctx, c, e.kept.Guest))
+			}
 		}
 	}()
 	if req.InPlace && c.Record().Epoch < req.Epoch {
-		if kept, notKept, err = k.retire(ctx, c, req, source); err != nil {
+		if earliers, err = k.retire(ctx, c, req, source); err != nil {
 			return err
 		}
 	}
@@ -97,9 +98,6 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}
 	var steps undo.Stack
 	defer func() {
-		for _, r := range trackedBy(builders) { // before their guests are destroyed
-			err = errors.Join(err, r.Close())
-		}
 		if err != nil {
 			err = errors.Join(err, steps.Run(ctx, undoBudget))
 			k.Wire.TryFence()
@@ -107,11 +105,8 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	}()
 	steps.Add(func(context.Context) error { return k.Wire.LeaveCluster(c) })
 	for n, b := range builders {
-		b.updates, b.notKept = updates, notKept[missing[n]]
-		if g := kept[missing[n]]; g != nil {
-			b.takeOver(g)
-			kept[missing[n]] = nil
-		}
+		b.takeOver(earliers[missing[n]])
+		b.updates, earliers[missing[n]] = updates, earlier{}
 		steps.Add(func(ctx context.Context) error { return k.destroyGuest(ctx, c, b.guest) })
 	}
 	lazyDisks := loading == api.DiskLoading_DISK_LOADING_LAZY && req.Memory != api.MemoryLoading_MEMORY_LOADING_LAZY
@@ -140,25 +135,14 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return fmt.Errorf("apply the lease: %w", err)
 	}
 	if c.Rounds() == nil {
-		if err := k.Rounds.StartRestored(c, trackedBy(builders), req.Packs); err != nil {
+		if err := k.Rounds.StartRestored(c, nil, req.Packs); err != nil {
 			return err
 		}
-		builders = nil // the rounds own their tracking now
 	}
 	if len(c.Guests()) == 0 { // all are finished, so a coordinator cannot see whether its release has arrived
 		return k.release(ctx, c)
 	}
 	return nil
-}
-
-// trackedBy returns the tracking that builders have begun.
-func trackedBy(builders []*builder) (all []*member.Restored) {
-	for _, b := range builders {
-		if b.tracked != nil {
-			all = append(all, b.tracked)
-		}
-	}
-	return all
 }
 
 // missingGuests returns the indices of the guests in req that do not exist yet, and reports the

@@ -64,6 +64,9 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	c.SetAside(g)
 	g.CloseTool()
 	g.CloseHooks()
+	if err := g.Pages().Close(); err != nil { // that must not keep the guest alive
+		k.Host.Log.Error("cannot end the tracking of writes", "cluster", c.Name, "guest", g.Spec.Name, "error", err)
+	}
 	attaching, cancel := context.WithTimeout(ctx, attachBudget) // the next try finds out if the process has ended
 	defer cancel()
 	switch err := g.Attach(attaching); {

@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -207,7 +208,7 @@ func TestSpace_CountsWhatARestoreWrites(t *testing.T) {
 	r := newDiskRig(t, now)
 	needed := func(images map[string]repository.Source, read bool) (*builder, int64) {
 		b, check := r.store(images)
-		depths := []depth{map[bool]depth{false: trees, true: allPages}[read]}
+		depths := []pages.Depth{map[bool]pages.Depth{false: pages.Trees, true: pages.AllPages}[read]}
 		if err := errors.Join(check.disks(t.Context()), check.keeper.checkImages(t.Context(), check.reader, []*api.GuestImage{check.image}, depths, check.space, func(*api.CheckGuestsUpdate) error { return nil })); err != nil {
 			t.Fatal(err)
 		}

@@ -5,17 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/proto"
 
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/journal"
-	"fermata/nodeagent/member"
 	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/sentry"
 	"fermata/nodeagent/storage"
@@ -25,18 +24,27 @@ import (
 	"fermata/vmm"
 )
 
-// keptGuest is a guest of an earlier incarnation whose QEMU a new guest takes over.
+// keptGuest is a guest of an earlier incarnation whose QEMU a new guest takes over. It is a loader.
 type keptGuest struct {
 	*guest.Guest
-	tracked *member.Restored
 	plan    *rewind.Plan
 	devices []byte // of the checkpoint
 }
 
+// earlier is what has become of the node's guest of some name. Both fields are nil if there was none.
+type earlier struct {
+	kept    *keptGuest
+	notKept error
+}
+
 // survey returns the way of a running guest back to an image, or why it needs a new QEMU. It changes nothing.
 func (k *Keeper) survey(
-	ctx context.Context, g *guest.Guest, known rewind.Known, spec *api.GuestSpec, source rewind.Source,
+	ctx context.Context, g *guest.Guest, spec *api.GuestSpec, source rewind.Source,
 ) (*keptGuest, error) {
+	known, err := rewind.Learn(ctx, g)
+	if err != nil {
+		return nil, err
+	}
 	if err := k.keepable(ctx, g, spec, source); err != nil {
 		return nil, err
 	}
@@ -54,27 +62,23 @@ func (k *Keeper) survey(
 	if err := g.Machine.CanReloadDevices(ctx, kept.devices); err != nil {
 		return nil, err
 	}
-	kept.plan, err = rewind.Survey(ctx, g, known, source)
-	return kept, err
+	if kept.plan, err = rewind.Survey(ctx, g, known, source); err != nil {
+		return nil, err
+	}
+	return kept, nil
 }
 
 // keepable returns why the QEMU of a guest cannot run an image, or nil.
 func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSpec, source rewind.Source) error {
 	image := source.Image
 	arrival, problem := k.Lazy.Memory(g)
-	switch last := g.Image.Load(); {
-	case g.Adopted(), image.GetPoweredOff(), storage.Find(image, storage.KindDevices, storage.KindDevices) == nil:
-		return errors.New("it is adopted, or had powered off")
-	case len(wire.FabricCards(spec)) != len(spec.Nics):
-		return errors.New("it has a card on a bridge")
-	case k.Lazy.Status(g).MissingBytes > 0:
-		return errors.New("its disks are still arriving")
-	case problem != "" || arrival.GetMissingBytes() > 0 && !arrivesFrom(g, source.Packs):
-		return errors.New("its memory is still arriving from another checkpoint, or does not arrive")
-	case !sameMachine(g.Spec, spec):
-		return errors.New("its specification differs from that of the checkpoint")
-	case last == nil || !sameFiles(last, image):
-		return errors.New("its boot files or base images differ from those of the checkpoint")
+	err := pages.Keepable(pages.Running{
+		Spec: g.Spec, Image: g.Image.Load(), Bridged: len(wire.FabricCards(spec)) != len(spec.Nics),
+		DisksArriving: k.Lazy.Status(g).MissingBytes > 0,
+		MemoryAstray:  problem != "" || arrival.GetMissingBytes() > 0 && !arrivesFrom(g, source.Packs),
+	}, spec, image)
+	if err != nil {
+		return err
 	}
 	saved, err := savedMachine(image)
 	if err != nil {
@@ -105,152 +109,89 @@ func arrivesFrom(g *guest.Guest, packs []string) bool {
 	return err == nil && (job.Memory == nil || slices.Equal(job.Packs, packs))
 }
 
-// sameMachine reports whether two specifications of a guest ask for the same QEMU.
-func sameMachine(a, b *api.GuestSpec) bool {
-	a, b = proto.CloneOf(a), proto.CloneOf(b)
-	for _, s := range []*api.GuestSpec{a, b} { // for a restored guest, these follow from its image
-		s.Accel, s.Firmware, s.Display, s.Rng, s.Vmgenid, s.CloudInit = "", "", false, false, false, nil
-	}
-	for _, d := range slices.Concat(a.Disks, b.Disks) {
-		if d.ImageContent != nil { // a start and a restart name it differently
-			d.ImageContent = &api.ImageObject{Id: d.ImageContent.Id}
-		}
-	}
-	return proto.Equal(a, b)
-}
-
-// sameFiles reports whether two images of a guest have the same files that QEMU only reads.
-func sameFiles(a, b *api.GuestImage) bool {
-	list := func(image *api.GuestImage) (files []string) {
-		for _, o := range image.Objects {
-			if o.Kind == storage.KindBootFile || o.Kind == storage.KindDiskBase {
-				files = append(files, fmt.Sprintf("%s %s %x", o.Kind, o.Name, o.Id))
-			}
-		}
-		for _, f := range image.Files {
-			files = append(files, fmt.Sprintf("%s %x", f.Disk, f.Sha256))
-		}
-		slices.Sort(files)
-		return files
-	}
-	return slices.Equal(list(a), list(b))
-}
-
-// candidate is a guest of the present incarnation, with what is known about it.
-type candidate struct {
-	known rewind.Known
-	err   error // why nothing is known
-}
-
-// surveyAll surveys the cluster's guests that req names, by their index in req. Those that cannot be kept have a reason
-// instead, unless the node does not have them.
+// surveyAll surveys the cluster's guests that req names, by their index in req. Those in spoilt cannot be kept.
 func (k *Keeper) surveyAll(
-	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest, source rewind.Source, known map[string]candidate,
-) (kept []*keptGuest, reasons []error) {
-	kept, reasons = make([]*keptGuest, len(req.Guests)), make([]error, len(req.Guests))
-	var group errgroup.Group
+	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest, source rewind.Source, spoilt map[string]error,
+) []earlier {
+	all := make([]earlier, len(req.Guests))
+	var group sync.WaitGroup
 	for _, g := range c.Guests() {
-		i := slices.IndexFunc(req.Guests, func(s *api.GuestSpec) bool { return s.Name == g.Spec.Name })
-		if i < 0 || len(req.Images) == 0 {
-			continue
-		}
-		switch it, tracked := known[g.Spec.Name]; {
-		case !tracked || !c.Running():
-			reasons[i] = errors.New("its writes are not tracked; take live checkpoints")
-		case it.err != nil:
-			reasons[i] = it.err
+		switch i := slices.IndexFunc(req.Guests, func(s *api.GuestSpec) bool { return s.Name == g.Spec.Name }); {
+		case i < 0 || len(req.Images) == 0:
+		case !c.Running():
+			all[i].notKept = errors.New("it has not run since it was created")
+		case spoilt[g.Spec.Name] != nil:
+			all[i].notKept = spoilt[g.Spec.Name]
 		default:
-			group.Go(func() error {
+			group.Go(func() {
 				source := source
 				source.Image = req.Images[i]
-				if kept[i], reasons[i] = k.survey(ctx, g, it.known, req.Guests[i], source); reasons[i] != nil {
-					kept[i] = nil
-				}
-				return nil
+				all[i].kept, all[i].notKept = k.survey(ctx, g, req.Guests[i], source)
 			})
 		}
 	}
-	_ = group.Wait() // the reasons are the errors
-	return kept, reasons
+	group.Wait()
+	return all
 }
 
-func know(c *guest.Cluster, name string, tracked *member.Restored) (it candidate) {
-	it.err = fault.New(fault.NotFound, "it has ended")
-	for _, g := range c.Guests() {
-		if g.Spec.Name == name {
-			it.known, it.err = rewind.Know(g, tracked)
-		}
-	}
-	return it
-}
-
-// checkInPlace verifies what the guests of req that can be kept need, and returns which these are.
-func (k *Keeper) checkInPlace(ctx context.Context, req *api.CreateGuestsRequest, source rewind.Source) ([]bool, error) {
-	keeps := make([]bool, len(req.Guests))
-	c := k.Host.Cluster(req.Cluster)
-	if !req.InPlace || c == nil || source.Reader == nil {
-		return keeps, nil
+// checkInPlace verifies what the guests that can be kept need. The result is as for surveyAll.
+func (k *Keeper) checkInPlace(
+	ctx context.Context, check *api.CheckGuestsRequest, source rewind.Source,
+) ([]earlier, error) {
+	req, c := check.Create, k.Host.Cluster(check.Create.Cluster)
+	// A dry run reads all pages anyway. It must leave QEMU alone, because rounds go on beside it.
+	if !req.InPlace || c == nil || pages.PlanDepth(check, api.WayInPlace) == pages.AllPages {
+		return make([]earlier, len(req.Guests)), nil
 	}
 	defer sentry.Hurry(c.Dirs()...).End() // the monitor of a guest that a fault slows down would hold up the rollback
-	known := map[string]candidate{}
-	k.Rounds.Inspect(ctx, c, func(name string, r *member.Restored) { known[name] = know(c, name, r) })
-	kept, _ := k.surveyAll(ctx, c, req, source, known)
+	all := k.surveyAll(ctx, c, req, source, nil)
 	group, ctx := errgroup.WithContext(ctx)
-	for i, g := range kept {
-		if g == nil {
+	for i, e := range all {
+		if e.kept == nil {
 			continue
 		}
 		group.Go(func() error {
-			// After another error, the guest may need a new QEMU. The caller then reads all of its image.
-			err := g.plan.Verify(ctx)
-			if keeps[i] = err == nil; fault.ClassOf(err) == fault.Corrupt {
-				return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+			if err := e.kept.plan.Verify(ctx); fault.ClassOf(err) == fault.Corrupt {
+				return fmt.Errorf("guest %s: %w", e.kept.Spec.Name, err)
+			} else if err != nil { // the guest may need a new QEMU, so the caller reads all of its image
+				all[i] = earlier{notKept: err}
 			}
 			return nil
 		})
 	}
-	return keeps, group.Wait()
+	return all, group.Wait()
 }
 
 // retire ends the cluster's present incarnation on this node, for that of req. It destroys the guests, except those
-// that can be put back in place. These are paused, and no longer part of the cluster. The results are as for surveyAll,
-// and the caller must pass the kept guests on or discard them, also after an error.
+// that can be put back in place. These are paused, and no longer part of the cluster. The result is as for surveyAll,
+// and the caller must pass the kept guests on or destroy them, also after an error.
 //
 // Preconditions: the caller has the cluster's turn.
 func (k *Keeper) retire(
 	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest, source rewind.Source,
-) (kept []*keptGuest, reasons []error, err error) {
-	tracked := k.Rounds.Reclaim(ctx, c)
-	spoilt := k.Faults.End(ctx, c, slices.Collect(maps.Keys(tracked)))
-	known := map[string]candidate{}
-	for name, r := range tracked {
-		known[name] = know(c, name, r)
+) ([]earlier, error) {
+	if ended := c.EndRounds(ctx); ended != nil {
+		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)
 	}
-	for name, err := range spoilt {
-		known[name] = candidate{err: err}
+	var names []string
+	for _, spec := range req.Guests {
+		names = append(names, spec.Name)
 	}
-	kept, reasons = k.surveyAll(ctx, c, req, source, known)
-	ended := c.EndRounds(ctx)
+	all := k.surveyAll(ctx, c, req, source, k.Faults.End(ctx, c, names))
 	var group errgroup.Group
-	for i, g := range kept {
-		if g == nil {
+	for i, e := range all {
+		if e.kept == nil {
 			continue
 		}
-		g.tracked = tracked[g.Spec.Name]
-		delete(tracked, g.Spec.Name)
 		group.Go(func() error {
-			if reasons[i] = errors.Join(ended, k.setAside(ctx, c, g.Guest)); reasons[i] == nil {
-				return nil
+			if err := k.setAside(ctx, c, e.kept.Guest); err != nil {
+				all[i] = earlier{notKept: err}
+				return k.destroyGuest(ctx, c, e.kept.Guest)
 			}
-			kept[i] = nil
-			return k.discard(ctx, c, g)
+			return nil
 		})
 	}
-	errs := []error{group.Wait()}
-	for _, r := range tracked {
-		errs = append(errs, r.Close())
-	}
-	return kept, reasons, errors.Join(append(errs, k.destroy(ctx, c, ended))...)
+	return all, errors.Join(group.Wait(), k.destroy(ctx, c, nil))
 }
 
 // setAside takes a guest out of its cluster, and pauses it without any frame left in its cards.
@@ -275,30 +216,37 @@ func (k *Keeper) setAside(ctx context.Context, c *guest.Cluster, g *guest.Guest)
 	return g.Machine.Abandon(ctx)
 }
 
-// discard destroys a kept guest that no new one has taken over.
-func (k *Keeper) discard(ctx context.Context, c *guest.Cluster, g *keptGuest) error {
-	return errors.Join(g.tracked.Close(), k.destroyGuest(ctx, c, g.Guest))
+// takeOver gives the builder's guest the machine of the earlier one, if that was kept.
+func (b *builder) takeOver(e earlier) {
+	if b.earlier = e; e.kept != nil {
+		g := b.guest
+		g.Machine, g.Boot = e.kept.Machine, e.kept.Boot
+		g.SetPages(e.kept.Pages())
+		g.Bases.Load(e.kept.Bases.Record())
+	}
 }
 
-// takeOver gives the builder's guest the machine of a kept one.
-func (b *builder) takeOver(kept *keptGuest) {
-	g := b.guest
-	b.kept, b.tracked = kept, kept.tracked
-	g.Machine, g.Boot = kept.Machine, kept.Boot
-	g.Bases.Load(kept.Bases.Record())
+// start has nothing to do: the record of the old guest serves until the new one is complete.
+func (*keptGuest) start(context.Context, *builder, journal.Guest) error { return nil }
+
+func (kept *keptGuest) load(ctx context.Context, b *builder, _ journal.Guest) error {
+	if err := kept.putBack(ctx, b); err != nil {
+		return fallback{err}
+	}
+	return nil
 }
 
 // putBack is restore for a machine that was kept.
-func (b *builder) putBack(ctx context.Context) error {
+func (kept *keptGuest) putBack(ctx context.Context, b *builder) error {
 	k, g := b.keeper, b.guest
-	if !slices.Equal(g.Pinning.CPUs, b.kept.Pinning.CPUs) || !slices.Equal(g.Pinning.Nodes, b.kept.Pinning.Nodes) {
+	if !slices.Equal(g.Pinning.CPUs, kept.Pinning.CPUs) || !slices.Equal(g.Pinning.Nodes, kept.Pinning.Nodes) {
 		return errors.New("it gets other processors")
 	}
-	put, err := b.kept.plan.Apply(ctx, b.tracked)
+	put, err := kept.plan.Apply(ctx, nil)
 	if err != nil {
 		return err
 	}
-	if err := g.Machine.ReloadDevices(ctx, b.kept.devices); err != nil {
+	if err := g.Machine.ReloadDevices(ctx, kept.devices); err != nil {
 		return err
 	}
 	g.Load.PutBackBytes = uint64(put)

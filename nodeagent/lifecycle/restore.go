@@ -14,8 +14,8 @@ import (
 	"fermata/imageio/repository"
 	"fermata/imageio/vfs"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/journal"
-	"fermata/nodeagent/member"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -50,14 +50,15 @@ func (b *builder) restore(ctx context.Context) error {
 			return fmt.Errorf("restore memory %s: %w", mem.Name, err)
 		}
 	}
-	if err := b.track(ctx); err != nil {
+	tracked, err := b.track(ctx)
+	if err != nil {
 		b.keeper.Host.Log.Info("the next checkpoint reads all memory of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
 	if err := b.readDevices(ctx); err != nil {
 		return err
 	}
 	var loaded vmm.Loaded
-	err := b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
+	err = b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
 		loaded, err = g.Machine.LoadDevices(ctx, b.devices)
 		return err
 	})
@@ -65,7 +66,10 @@ func (b *builder) restore(ctx context.Context) error {
 		return fmt.Errorf("load device state: %w", guest.MachineFault(err))
 	}
 	b.noteLacked(loaded)
-	if err := b.trackDisks(ctx); err != nil {
+	if tracked {
+		err = b.trackDisks(ctx)
+	}
+	if err != nil {
 		b.keeper.Host.Log.Info("the next checkpoint reads all disks of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
 	return b.injectRecorded(ctx)
@@ -88,26 +92,24 @@ func (b *builder) readDevices(ctx context.Context) (err error) {
 
 // track begins to track the writes to memory that has just been restored, if the guest's checkpoints are live. An
 // adopted guest is left alone until its owner asks for one.
-func (b *builder) track(ctx context.Context) (err error) {
+func (b *builder) track(ctx context.Context) (tracked bool, err error) {
 	if !b.image.GetCapturedLive() || b.guest.Spec.GetAdopt() != "" {
-		return nil
+		return false, nil
 	}
-	if b.tracked, err = b.keeper.Rounds.TrackRestored(ctx, b.guest); err != nil {
-		return err
+	if _, err := b.keeper.Rounds.TrackRestored(ctx, b.guest); err != nil {
+		return false, err
 	}
 	for _, mem := range b.guest.Machine.Memory() {
-		if err := b.setOrigin(storage.Find(b.image, storage.KindMemory, mem.Name)); err != nil {
-			return err
-		}
+		err = errors.Join(err, b.setOrigin(ctx, storage.Find(b.image, storage.KindMemory, mem.Name)))
 	}
-	return nil
+	return true, err
 }
 
 // trackDisks is track for the disks that were captured live.
 func (b *builder) trackDisks(ctx context.Context) error {
 	for _, d := range b.guest.Spec.Disks {
 		data := storage.Find(b.image, storage.KindDiskData, d.Name)
-		if b.tracked == nil || data == nil {
+		if data == nil {
 			continue
 		}
 		own, err := storage.DiskOwn(ctx, b.reader, b.image, d.Name)
@@ -117,19 +119,20 @@ func (b *builder) trackDisks(ctx context.Context) error {
 		if err := b.guest.Machine.Disks().Begin(ctx, d.Name, own, own); err != nil {
 			return err
 		}
-		if err := b.setOrigin(data); err != nil {
+		if err := b.setOrigin(ctx, data); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (b *builder) setOrigin(o *api.ImageObject) error {
+func (b *builder) setOrigin(ctx context.Context, o *api.ImageObject) error {
 	ref, err := storage.RefOf(o)
-	if err == nil {
-		b.tracked.SetOrigin(o.Kind, o.Name, member.Origin{Ref: ref, Guide: o.Guide, Packs: b.packs})
+	if err != nil {
+		return err
 	}
-	return err
+	origin := pages.Origin{Ref: ref, Guide: o.Guide, Packs: b.packs}
+	return b.guest.Pages().Restored(ctx, pages.Object{Kind: o.Kind, Name: o.Name}, origin)
 }
 
 // injectRecorded queues the frames in the image at the guest's closed gates, ahead of all others.

@@ -10,48 +10,29 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 )
 
-// depth says how much of a guest's image Check reads.
-type depth int
-
-const (
-	trees       depth = iota // the trees of all objects, which shows whether pages are missing
-	lazily                   // only those of the disks, because the rest would delay a guest with lazy memory
-	changesOnly              // nothing but what checkInPlace has read
-	allOnce                  // that, and all pages of the objects that were not verified in the last minutes
-	allPages
-)
-
 // depths returns the depth for each guest of a request. It verifies the changes of guests that will be put back in
 // place.
-func (k *Keeper) depths(ctx context.Context, req *api.CheckGuestsRequest, source rewind.Source) ([]depth, error) {
+func (k *Keeper) depths(ctx context.Context, req *api.CheckGuestsRequest, source rewind.Source) ([]pages.Depth, error) {
 	create := req.Create
-	keeps, err := k.checkInPlace(ctx, create, source)
+	earlier, err := k.checkInPlace(ctx, req, source)
 	if err != nil {
 		return nil, err
 	}
-	all := make([]depth, len(create.Guests))
+	all := make([]pages.Depth, len(create.Guests))
 	for i, spec := range create.Guests {
-		load := &api.GuestLoad{Way: api.WayEager}
-		if len(create.Images) > 0 {
-			if load, err = k.wayFor(create, spec, create.Images[i], source.Reader); err != nil {
+		ways := []pages.Load{{Way: api.WayEager}}
+		if len(create.Images) > 0 && !create.Images[i].GetPoweredOff() {
+			if ways, err = k.waysFor(create, spec, create.Images[i], source.Reader, earlier[i]); err != nil {
 				return nil, err
 			}
 		}
-		switch {
-		case keeps[i] && (!req.ReadData || req.ReadOnce && create.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY):
-			all[i] = changesOnly
-		case keeps[i] && req.ReadOnce:
-			all[i] = allOnce
-		case req.ReadData:
-			all[i] = allPages
-		case load.Way != api.WayEager:
-			all[i] = lazily
-		}
+		all[i] = pages.PlanDepth(req, ways[0].Way)
 	}
 	return all, nil
 }
@@ -59,7 +40,7 @@ func (k *Keeper) depths(ctx context.Context, req *api.CheckGuestsRequest, source
 // checkImages checks that the packs contain everything that the images need, and adds their
 // data to space.
 func (k *Keeper) checkImages(
-	ctx context.Context, reader *repository.Reader, images []*api.GuestImage, depths []depth, space *space,
+	ctx context.Context, reader *repository.Reader, images []*api.GuestImage, depths []pages.Depth, space *space,
 	report func(*api.CheckGuestsUpdate) error,
 ) error {
 	var total uint64
@@ -92,7 +73,7 @@ func (k *Keeper) checkImages(
 
 // checkObject returns how many bytes a restore of the object writes. It omits pages of zeros.
 func (k *Keeper) checkObject(
-	ctx context.Context, reader *repository.Reader, o *api.ImageObject, d depth, done func(int64),
+	ctx context.Context, reader *repository.Reader, o *api.ImageObject, d pages.Depth, done func(int64),
 ) (nonZero int64, err error) {
 	ref, err := storage.RefOf(o)
 	if err != nil {
@@ -100,14 +81,14 @@ func (k *Keeper) checkObject(
 	}
 	nonZero, known := reader.DataBytes(ref)
 	switch {
-	case d == changesOnly, d == allOnce && k.rewinding.Verified(ref): // the guest has the space already
+	case d == pages.ChangesOnly, d == pages.AllOnce && k.rewinding.Verified(ref): // the guest has the space already
 		done(ref.Size)
 		return 0, nil
-	case d == lazily && known && (o.Kind == storage.KindMemory || o.Kind == storage.KindBootFile),
-		d == lazily && o.Kind == storage.KindDevices:
+	case d == pages.DiskTrees && known && (o.Kind == storage.KindMemory || o.Kind == storage.KindBootFile),
+		d == pages.DiskTrees && o.Kind == storage.KindDevices:
 		done(ref.Size)
 		return nonZero, nil
-	case d == allOnce, d == allPages:
+	case d == pages.AllOnce, d == pages.AllPages:
 		var written counter
 		err := reader.ReadImage(ctx, ref, &written, repository.ReadOptions{Progress: done})
 		if err == nil {

@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,40 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 	"fermata/vmm/uffd"
 )
 
-// wayFor returns how the memory of a guest gets into a new QEMU. It refuses lazy memory that is not possible. reader
-// is that of the request.
-func (k *Keeper) wayFor(
-	req *api.CreateGuestsRequest, spec *api.GuestSpec, image *api.GuestImage, reader *repository.Reader,
-) (*api.GuestLoad, error) {
-	load := &api.GuestLoad{Guest: spec.Name, Way: api.WayEager}
-	asked := req.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY
-	if image.GetPoweredOff() || !asked && req.Memory != api.MemoryLoading_MEMORY_LOADING_AUTO {
-		return load, nil
-	}
-	obstacle := k.lazyObstacle(spec)
-	switch {
-	case obstacle != nil && asked:
-		return nil, fault.WithHint(fault.Wrap(fault.Mismatch, obstacle, "guest %s cannot have lazy memory on node %s",
+// waysFor gathers the facts for pages.PlanLoad. reader is that of the request.
+func (k *Keeper) waysFor(
+	req *api.CreateGuestsRequest, spec *api.GuestSpec, image *api.GuestImage, reader *repository.Reader, e earlier,
+) ([]pages.Load, error) {
+	ways, err := pages.PlanLoad(pages.LoadFacts{
+		Asked: req.Memory, Kept: e.kept != nil, NotKept: e.notKept, NotLazy: k.lazyObstacle(spec),
+		Shareable: req.ShareMemory && k.mayShare(spec), Anonymous: k.AnonymousRAM, DataBytes: memoryData(image, reader),
+	})
+	if err != nil {
+		return nil, fault.WithHint(fault.Wrap(fault.Mismatch, err, "guest %s cannot have lazy memory on node %s",
 			spec.Name, k.Host.Node), "leave out --lazy")
-	case obstacle != nil:
-		load.Reason = text.OneLine(obstacle)
-	case req.ShareMemory && k.mayShare(spec):
-		load.Way = api.WayShared
-	case asked:
-		load.Way = api.WayLazy
-	case k.AnonymousRAM:
-		load.Reason = "anonymous memory would lose its huge pages"
-	case memoryData(image, reader) >= lazyFrom:
-		load.Way = api.WayLazy
 	}
-	return load, nil
+	return ways, nil
 }
 
 // memoryData returns how many bytes of an image's memory are not zeros, or its whole size if that is not known.
@@ -100,67 +85,4 @@ func hasTransparentHugePages(dir string) bool {
 		}
 	}
 	return false
-}
-
-// fallback is the error of a way to restore a guest that a slower one need not share.
-type fallback struct{ error }
-
-func (f fallback) Unwrap() error { return f.error }
-
-// build creates the guest in the fastest way that works.
-func (b *builder) build(ctx context.Context, req *api.CreateGuestsRequest) (err error) {
-	g := b.guest
-	if b.image == nil {
-		return b.make(ctx)
-	}
-	if b.image.PoweredOff {
-		return b.makeFinished(ctx)
-	}
-	fresh, err := b.keeper.wayFor(req, g.Spec, b.image, b.reader)
-	if err != nil {
-		return err
-	}
-	if b.notKept != nil {
-		fresh.Reason = text.OneLine(b.notKept)
-	}
-	var ways []*api.GuestLoad
-	if b.kept != nil {
-		ways = append(ways, &api.GuestLoad{Guest: g.Spec.Name, Way: api.WayInPlace})
-	}
-	if ways = append(ways, fresh); fresh.Way != api.WayEager && req.Memory != api.MemoryLoading_MEMORY_LOADING_LAZY {
-		ways = append(ways, &api.GuestLoad{Guest: g.Spec.Name, Way: api.WayEager})
-	}
-	b.limited, b.copied = req.Memory == api.MemoryLoading_MEMORY_LOADING_LAZY, req.NewGeneration
-	for i, way := range ways {
-		if g.Load = way; i > 0 {
-			b.keeper.Host.Log.Warn("restoring a guest in a slower way", "cluster", g.Cluster, "guest", g.Spec.Name,
-				"way", way.Way, "reason", err)
-			way.Reason = text.OneLine(err)
-			if err := b.reset(ctx); err != nil {
-				return err
-			}
-		}
-		if err = b.make(ctx); !errors.As(err, new(fallback)) || ctx.Err() != nil {
-			break
-		}
-	}
-	return err
-}
-
-// reset ends the machine of an attempt that has failed.
-func (b *builder) reset(ctx context.Context) error {
-	g := b.guest
-	if b.tracked != nil {
-		if err := b.tracked.Close(); err != nil {
-			return err
-		}
-	}
-	b.tracked, b.kept = nil, nil
-	if g.Machine != nil {
-		if err := errors.Join(g.Machine.Kill(ctx), g.Detach()); err != nil {
-			return err
-		}
-	}
-	g.Machine, g.NICs, g.Injected = nil, nil, 0
-	return b.keeper.Wire.LeaveGuest(g)
 }

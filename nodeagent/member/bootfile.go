@@ -8,6 +8,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 )
@@ -24,17 +25,11 @@ func (s resumedSession) putBootFile(ctx context.Context, g *guestCut, name, path
 	if err != nil {
 		return nil, fmt.Errorf("size of %s: %w", name, err)
 	}
-	key, all := objectKey{storage.KindBootFile, name}, extent.Extent{Len: info.Size()}
-	v := &volume{base: s.baseline(g.Spec.Name, key.kind, name), instant: capture.Nothing{}}
-	g.bootFiles = append(g.bootFiles, v)
-	opt := repository.PutOptions{Background: s.paced}
-	if base := v.base.images[key]; base != nil && base.Ref.Size == all.Len && !s.options.Full {
-		opt.Base, opt.Audit = base, s.options.Audit
-	}
-	image, err := s.writer.PutImage(ctx, unchanging{repository.SectionOf(f, 0, all.Len, extent.Of(all))}, opt)
+	source := unchanging{repository.SectionOf(f, 0, info.Size(), extent.Of(extent.Extent{Len: info.Size()}))}
+	o := capture.Object{Kind: storage.KindBootFile, Name: name, Source: source}
+	image, err := g.draft.Put(ctx, pages.Fixed, o, repository.PutOptions{Background: s.paced})
 	if err != nil {
-		return nil, fmt.Errorf("store %s %s: %w", key.kind, name, err)
+		return nil, fmt.Errorf("store %s %s: %w", o.Kind, name, err)
 	}
-	v.stored = []stored{{objectKey: key, image: image}}
-	return storage.ObjectOf(key.kind, name, image.Ref), nil
+	return storage.ObjectOf(o.Kind, name, image.Ref), nil
 }

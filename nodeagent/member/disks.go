@@ -9,6 +9,7 @@ import (
 
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/vmm"
@@ -79,21 +80,10 @@ func (s *session) reportDisks(g *guestCut) {
 
 // whyWhole says why all data of a disk was read. It is empty if only the changes were.
 func (s *session) whyWhole(g *guestCut, v *volume, disk stored) string {
-	switch {
-	case disk.kind == storage.KindDisk:
-		return "copied during the pause"
-	case s.options.Full:
-		return "--full was given"
-	case s.options.Audit:
-		return "--audit was given"
-	case v.base.failed:
-		return "the previous checkpoint could not be stored"
-	case v.base.inTier:
-		return "its changes since the last stable checkpoint were only in the tier"
-	case v.base.incomplete:
-		return "data of the previous checkpoint was damaged, deleted or compacted"
-	case len(v.base.images) == 0:
-		return "first live checkpoint since " + origins[g.Origin]
+	if why := g.draft.Whole(v.way, pages.Object{Kind: disk.kind, Name: disk.name}); why == pages.First {
+		return string(why) + " since " + origins[g.Origin]
+	} else if why != "" {
+		return string(why)
 	}
 	if source, ok := v.objects[0].Source.(capture.Forgetful); ok {
 		return source.Lost()

@@ -11,15 +11,13 @@ import (
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/round"
 	"fermata/vmm/descriptor"
 	"fermata/vmm/qcow2"
 )
-
-// finalOverlay is the kind in the key of a baseline that holds the overlay of a finished guest.
-const finalOverlay = "final overlay"
 
 // setFinishedAside notes the guests that have powered off, in a session that has its other guests. They take no
 // part in the cut, so their cards leave the data plane.
@@ -51,15 +49,13 @@ func (w *worker) leaveOutLost(a round.Action) error {
 }
 
 // chooseOverlays gives a finished guest a volume for each of its overlays.
-func (w *worker) chooseOverlays(g *guestCut) {
+func (g *guestCut) chooseOverlays() {
 	for _, d := range g.Spec.Disks {
 		if d.ReadOnly {
 			continue
 		}
 		g.disks = append(g.disks, guest.Disk{Name: d.Name, Overlay: hostfile.OverlayPath(g.Dir, d.Name)})
-		g.volumes = append(g.volumes, &volume{
-			mode: round.ModeLive, base: w.baseline(g.Spec.Name, finalOverlay, d.Name), instant: capture.Nothing{},
-		})
+		g.volumes = append(g.volumes, &volume{way: pages.Fixed, instant: capture.Nothing{}})
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *session) rehearse(
 	before := s.contention()
 	if stored {
 		estimate, err = r.Storing(ctx, func(ctx context.Context, o capture.Object) error {
-			_, err := s.writer.PutImage(ctx, o.Source, s.putOptions(g, v, o, repository.PutOptions{}))
+			_, err := g.draft.Rehearse(ctx, v.way, o, g.referring(o, repository.PutOptions{}))
 			return err
 		})
 	} else {

@@ -46,7 +46,7 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 		if s.storedBases[ref].epoch == s.epoch || s.options.IsTransient() { // then its stable checkpoint has the packs
 			continue
 		}
-		where, err := s.writer.Include(ctx, ref, s.storedBases[ref].where, s.noteBase(ref))
+		where, err := s.pages.Writer.Include(ctx, ref, s.storedBases[ref].where, s.noteBase(ref))
 		if errors.Is(err, repository.ErrBaseGone) {
 			s.node.Host.Log.Warn("storing a base image again from the node's copy", "cluster", g.Cluster, "image", d.Image, "reason", err)
 			err = s.storeBase(ctx, filepath.Join(g.Dir, hostfile.BaseLink(d.Name)), ref, meter)
@@ -72,7 +72,7 @@ func (s resumedSession) storeBase(ctx context.Context, path string, ref reposito
 	}
 	meter.Grow(uint64(ref.Size))
 	note := s.noteBase(ref)
-	img, err := s.writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{
+	img, err := s.pages.Writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{
 		Progress: meter.Object(), Background: s.paced, Hashed: func(_ object.ID, pages []object.ID) { note(pages) },
 	})
 	if err != nil || img.Ref == ref {

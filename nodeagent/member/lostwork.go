@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/capture"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/pacer"
 	"fermata/protocol/round"
 )
@@ -32,18 +33,18 @@ func hotPause(o round.Options, guests int) time.Duration {
 func (w *worker) study(ctx context.Context, s *session) error {
 	a := capture.Allowance{Pause: hotPause(s.options, len(s.guests)), KeepBytes: s.forecast.copies}
 	return s.each(ctx, "protect", func(ctx context.Context, g *guestCut) error {
-		if g.tracking == nil {
+		if g.tracker == nil {
 			return nil
 		}
-		return pacer.Background(func() error { return g.tracking.tracker.Study(ctx, a) })
+		return pacer.Background(func() error { return g.tracker.Study(ctx, a) })
 	})
 }
 
 // trackers returns the trackers of the guests that are captured live.
-func (s *session) trackers() (all []*capture.Tracker) {
+func (s *session) trackers() (all []pages.Tracker) {
 	for _, g := range s.guests {
-		if g.tracking != nil {
-			all = append(all, g.tracking.tracker)
+		if g.tracker != nil {
+			all = append(all, g.tracker)
 		}
 	}
 	return all
@@ -54,7 +55,7 @@ type usage struct{ ran, waited time.Duration }
 
 // usageOf returns zero in a lean round, for which the reading would cost too much.
 func (s *session) usageOf(g *guestCut) (u usage) {
-	if !s.lean {
+	if !s.pages.Lean {
 		u.ran, u.waited = scheduled(g.Machine.PID())
 	}
 	return u
@@ -80,8 +81,8 @@ func (w *worker) estimateLoss(g *guestCut) {
 	crowded := now.since(g.usage).beyond(g.usage.since(w.usage[g.Spec.Name]))
 	w.usage[g.Spec.Name] = now
 	var faults time.Duration
-	if g.tracking != nil {
-		faults = g.tracking.tracker.TakeFaultWait()
+	if g.tracker != nil {
+		faults = g.tracker.TakeFaultWait()
 	}
 	_, vcpus := g.Owner().Size()
 	each := func(d time.Duration) uint64 { return uint64(d.Microseconds()) / uint64(max(vcpus, 1)) }

@@ -12,6 +12,8 @@ import (
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/pages"
+	"fermata/nodeagent/internal/tracking"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/observe"
 	"fermata/nodeagent/pacer"
@@ -48,15 +50,33 @@ type Node struct {
 
 // Start makes the node take part in the cluster's rounds. record is the newest journal record of
 // the cluster's member, or nil for a new incarnation of the cluster.
-func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil, nil) }
+func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil) }
 
-// StartRestored is Start for a new incarnation. Unless it fails, it takes over the tracking of restored guests.
-// packs are those that the guests were made from.
+// StartRestored is Start for a new incarnation. packs are those that the guests were made from. restored is needed
+// only for guests that have the machine of an earlier one, but not yet its pages.
 func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored, packs []string) error {
-	return n.start(c, nil, restored, packs)
+	if len(restored) == 0 && len(packs) == 0 {
+		return n.Start(c, nil)
+	}
+	restart := pages.Restart{Epoch: c.Record().Epoch, Packs: packs, Open: n.Storage.Within, Failed: func(err error) {
+		n.Host.Log.Warn("the next checkpoint reads restored guests in full", "cluster", c.Name, "error", err)
+	}}
+	for _, g := range c.Guests() {
+		for _, r := range restored {
+			if r.guest == g.Spec.Name {
+				g.SetPages(r.pages)
+			}
+		}
+		restart.Guests = append(restart.Guests, g.Pages())
+	}
+	return n.start(c, nil, &restart)
 }
 
-func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored, packs []string) error {
+func (n *Node) tracking() tracking.Node {
+	return tracking.Node{Budget: n.Budget, Lazy: n.Lazy, Watchdog: n.Watchdog, Slack: watchdogSlack}
+}
+
+func (n *Node) start(c *guest.Cluster, record []byte, restart *pages.Restart) error {
 	if record == nil {
 		if err := n.Host.Journal.DeleteRound(c.Name); err != nil { // the record of an earlier incarnation
 			return err
@@ -78,7 +98,9 @@ func (n *Node) start(c *guest.Cluster, record []byte, restored []*Restored, pack
 		member: m, waiting: map[callKey][]chan answer{}, class: map[round.Epoch]fault.Class{},
 	}
 	r.worker = newWorker(r)
-	r.worker.takeOver(ctx, restored, packs)
+	if restart != nil {
+		r.worker.chain.Search(ctx, *restart)
+	}
 	c.SetRounds(r)
 	go func() {
 		defer close(r.stopped)

@@ -11,12 +11,12 @@ import (
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
-	"fermata/protocol/round"
 )
 
 // persist stores what the cut has saved, and returns the node's image once it is durable. The
@@ -38,7 +38,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		return nil, err
 	}
 	progress(0, s.rawBytes())
-	if !s.lean {
+	if !s.pages.Lean {
 		s.node.Pacer.LetCatchUp(s.urgent)
 	}
 	meter := storage.NewMeter(s.rawBytes(), progress)
@@ -46,7 +46,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	// Live captures come first, for all guests at once: if pre-images have filled the budget, a
 	// guest that writes waits until its own memory is stored.
 	err := s.each(ctx, "persist", func(ctx context.Context, g *guestCut) error {
-		return s.storeVolumes(ctx, g, round.ModeLive, meter)
+		return s.storeVolumes(ctx, g, pages.Live, meter)
 	})
 	if err != nil {
 		return nil, err
@@ -70,14 +70,14 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		}
 		image.Guests, image.Reports = append(image.Guests, gi), append(image.Reports, g.report)
 	}
-	result, err := s.writer.Finish(ctx)
+	result, err := s.pages.Finish(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("persist: make packs durable: %w", err)
 	}
 	for _, g := range image.Guests {
 		for _, o := range g.Objects {
 			if ref, err := storage.RefOf(o); err == nil {
-				o.Guide = s.writer.Guide(ref)
+				o.Guide = s.pages.Writer.Guide(ref)
 			}
 		}
 	}
@@ -88,10 +88,10 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	return image, failpoint.Inject(ctx, failpoint.AgentAfterPersist)
 }
 
-// storeVolumes stores the volumes of a guest that are captured in one mode.
-func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, mode round.Mode, meter *storage.Meter) error {
+// storeVolumes stores the volumes of a guest that are captured in one way.
+func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, way pages.Way, meter *storage.Meter) error {
 	for _, v := range g.volumes {
-		if v.mode != mode {
+		if v.way != way {
 			continue
 		}
 		if err := s.storeVolume(ctx, g, v, meter); err != nil {
@@ -114,7 +114,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if gi.Machine, err = json.Marshal(fingerprint); err != nil {
 		return nil, fmt.Errorf("encode machine fingerprint: %w", err)
 	}
-	if err := s.storeVolumes(ctx, g, round.ModeStop, meter); err != nil {
+	if err := s.storeVolumes(ctx, g, pages.Copied, meter); err != nil {
 		return nil, err
 	}
 	for _, v := range g.volumes {
@@ -155,7 +155,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 }
 
 func (s resumedSession) putBytes(ctx context.Context, kind, name string, b []byte) (*api.ImageObject, error) {
-	ref, err := s.writer.PutBytes(ctx, b)
+	ref, err := s.pages.Writer.PutBytes(ctx, b)
 	if err != nil {
 		return nil, fmt.Errorf("store %s %s: %w", kind, name, err)
 	}
@@ -172,7 +172,7 @@ func (s *session) urgent() bool {
 // paced runs a piece of background work, and rests afterwards if running guests need the processors and
 // no guest waits for the work.
 func (s *session) paced(work func() error) error {
-	if s.lean {
+	if s.pages.Lean {
 		return work()
 	}
 	return s.node.Pacer.Do(s.urgent, work)

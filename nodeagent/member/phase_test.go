@@ -28,7 +28,7 @@ func preparedWorker() *worker {
 	}
 	close(r.stopped) // no state machine takes the events
 	w := newWorker(r)
-	w.session = &session{node: r.node, cluster: r.cluster, epoch: 2, endCut: func() {}, endTier: func() {}}
+	w.session = &session{node: r.node, cluster: r.cluster, epoch: 2, endCut: func() {}}
 	w.phase = preparedSession{w.session}
 	return w
 }

@@ -7,6 +7,7 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/sentry"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -28,7 +29,6 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	if err != nil {
 		return next, err
 	}
-	w.pending = nil // left from a round whose outcome never arrived
 	if err := w.free(); err != nil {
 		return next, err
 	}
@@ -41,27 +41,14 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	for _, g := range r.cluster.Leftovers() {
 		return next, fault.New(fault.Invalid, "guest %s on node %s cannot be reached; use `fermata rollback %s` to go back to a checkpoint", g.Spec.Name, r.node.Host.Node, r.cluster.Name)
 	}
-	w.begun = a
-	endTier := func() {}
-	if a.Options.IsTransient() {
-		repo, endTier, err = w.aimAtTier(repo, a.Options.Transient)
-	} else {
-		err = w.aimAtRepository(ctx, repo, a.Round)
-	}
+	stored, err := w.chain.Begin(ctx, repo, uint64(a.Round.Epoch), a.Options)
 	if err != nil {
 		return next, err
 	}
-	writer, err := repo.NewWriter(repository.WriterConfig{
-		Cluster: r.cluster.Name, Epoch: uint64(a.Round.Epoch), Node: r.node.Host.Node,
-	})
-	if err != nil {
-		endTier()
-		return next, fmt.Errorf("open writer: %w", err)
-	}
 	s := &session{
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
-		options: a.Options, budget: a.Options.PauseBudget, writer: writer, endCut: func() {}, between: stepOther,
-		disks: &w.disks, baseline: w.baseline, endTier: endTier, lean: w.isLean(a.Options),
+		options: a.Options, budget: a.Options.PauseBudget, pages: stored, endCut: func() {}, between: stepOther,
+		disks: &w.disks,
 	}
 	if a.Options.Cut == round.CutBarrier {
 		s.between = stepChannels
@@ -78,6 +65,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
 	for _, g := range s.guests {
+		if err := s.borrow(ctx, g); err != nil {
+			return next, err
+		}
 		g.usage = s.usageOf(g)
 	}
 	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
@@ -86,6 +76,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		}
 	}
 	if !a.Options.IsTransient() {
+		r.node.warnOfFullIndex(repo)
 		w.chooseReferences(ctx, s, repo)
 	}
 	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
@@ -113,14 +104,14 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		return next, err
 	}
 	for _, g := range s.guests {
-		if err := w.chooseVolumes(ctx, s, g); err != nil {
+		if err := s.chooseVolumes(ctx, g); err != nil {
 			return next, err
 		}
 	}
 	if err := s.refuseLongPauses(ctx); err != nil {
 		return next, err
 	}
-	if err := s.arm(ctx, round.ModeStop); err != nil {
+	if err := s.arm(ctx, pages.Copied); err != nil {
 		return next, err
 	}
 	var others []string
@@ -144,7 +135,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	r.arming.Store(&trackers)
 	defer r.arming.Store(nil)
 	// These are the last steps, because whatever the guests write between them and the cut has to be protected again.
-	if err := s.arm(ctx, round.ModeLive); err != nil {
+	if err := s.arm(ctx, pages.Live); err != nil {
 		return next, err
 	}
 	if err := s.refuseLongPauses(ctx); err != nil { // for the disks that turned out to need a copy
@@ -157,4 +148,12 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		return next, err
 	}
 	return preparedSession{s}, failpoint.Inject(ctx, failpoint.AgentAfterPrepare)
+}
+
+func (n *Node) warnOfFullIndex(repo *repository.Repository) {
+	if use := repo.IndexUse(); use.Declined > 0 {
+		n.Host.Log.Warn(
+			"the index has no room for all packs of other nodes, so their pages may be stored twice; raise agent_mib",
+			"packs", use.Declined, "index-bytes", use.Bytes, "limit-bytes", use.Limit)
+	}
 }

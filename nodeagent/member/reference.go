@@ -25,7 +25,7 @@ func (w *worker) chooseReferences(ctx context.Context, s *session, repo *reposit
 	if tables.Limit == 0 {
 		return
 	}
-	if w.committed == 0 {
+	if w.chain.Direct() == 0 {
 		s.awaitTables(ctx)
 	}
 	for _, g := range s.guests {
@@ -48,7 +48,7 @@ func (w *worker) chooseReferences(ctx context.Context, s *session, repo *reposit
 			room -= t.Bytes()
 		}
 	}
-	s.writer.Refer(s.referred)
+	s.pages.Writer.Refer(s.referred)
 }
 
 func (s *session) refersTo(f basefile.File) bool {
@@ -70,10 +70,10 @@ func (s *session) awaitTables(ctx context.Context) {
 // sharedFiles returns base images of guests on other nodes that this node sees as well. It takes
 // them from the first checkpoint of this incarnation that it can read.
 func (w *worker) sharedFiles(ctx context.Context, s *session, repo *repository.Repository) []basefile.File {
-	if w.shared != nil || w.committed == 0 {
+	if w.shared != nil || w.chain.Direct() == 0 {
 		return w.shared
 	}
-	m, err := repo.Manifest(ctx, s.cluster.Name, w.committed)
+	m, err := repo.Manifest(ctx, s.cluster.Name, w.chain.Direct())
 	if err != nil {
 		return nil // it may have been deleted
 	}

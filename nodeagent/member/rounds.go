@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -39,10 +39,10 @@ type Rounds struct {
 	stopped chan struct{}            // closed when the owner has ended
 	cancel  context.CancelFunc       // makes the owner end
 	worker  *worker
-	trickle trickle
+	trickle pages.Trickle
 
-	done, total atomic.Uint64                      // progress of persist, in bytes
-	arming      atomic.Pointer[[]*capture.Tracker] // while prepare protects memory: whose
+	done, total atomic.Uint64                   // progress of persist, in bytes
+	arming      atomic.Pointer[[]pages.Tracker] // while prepare protects memory: whose
 
 	// Only the owner accesses these:
 	member  *round.Member

@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/sentry"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -30,19 +31,16 @@ import (
 // Concurrency: only one step runs at a time. In a step, each guest has its own goroutine, which
 // only accesses its own guestCut.
 type session struct {
-	storedBases map[repository.Ref]storedBase            // the worker's
-	baseline    func(guest, kind, name string) *baseline // likewise
+	storedBases map[repository.Ref]storedBase // the worker's
 
 	node    *Node
 	cluster *guest.Cluster
 	epoch   uint64
 	options round.Options
-	lean    bool          // see worker.isLean
 	budget  time.Duration // how long a guest may be paused
-	writer  *repository.Writer
+	pages   *pages.Round
 	scratch int64  // disk space reserved for the guests' disks, in bytes
 	endCut  func() // ends the cut in the data plane, if one has begun
-	endTier func() // lets the tier remove packs that the round has not used
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
@@ -52,7 +50,7 @@ type session struct {
 
 	finished []*guestCut // guests that have powered off; only persist deals with them
 
-	referred []basefile.Known // base images to which writer may refer
+	referred []basefile.Known // base images to which the round may refer
 	disks    *overlap.Sample  // see worker
 }
 
@@ -71,15 +69,15 @@ type guestCut struct {
 
 	memory hashedMemory
 
-	tracking *tracking // nil unless its memory is captured live
-	usage    usage     // when the round began
+	draft   *pages.Draft
+	tracker pages.Tracker // nil unless its memory is captured live
+	usage   usage         // when the round began
 
-	disks     []guest.Disk // that the checkpoint contains
-	volumes   []*volume    // memory first
-	bootFiles []*volume    // those that persist has begun to store
-	devices   devstate.Captured
-	frames    []recordedFrames
-	ran       bool // the watchdog resumed the guest while it was being saved
+	disks   []guest.Disk // that the checkpoint contains
+	volumes []*volume    // memory first
+	devices devstate.Captured
+	frames  []recordedFrames
+	ran     bool // the watchdog resumed the guest while it was being saved
 
 	// hidden is the memory that is not read for this cut. registered is the part of it that the
 	// guest has registered. Both are as they were when the guest had been paused.
@@ -123,6 +121,12 @@ func (s *session) each(ctx context.Context, step string, f func(context.Context,
 	return group.Wait()
 }
 
+// borrow takes the pages of a guest until discard.
+func (s *session) borrow(ctx context.Context, g *guestCut) (err error) {
+	g.draft, err = s.pages.Borrow(ctx, g.Spec.Name, g.Pages())
+	return err
+}
+
 // standing reports whether a guest may still be paused for this round.
 func (s *session) standing() bool {
 	return slices.ContainsFunc(s.guests, func(g *guestCut) bool { return g.phase == stopped })
@@ -149,8 +153,7 @@ func (s *session) discard() error {
 	s.endFlushes()
 	s.node.Scratch.Release(s.scratch)
 	s.scratch = 0
-	defer s.endTier()
-	return errors.Join(append(errs, s.writer.Abort())...)
+	return errors.Join(append(errs, s.pages.Release())...)
 }
 
 // micros returns the microseconds that have passed since a time.

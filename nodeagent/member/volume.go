@@ -13,6 +13,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/pacer"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -25,9 +26,8 @@ import (
 // volume is a part of a guest that a session captures.
 type volume struct {
 	capture.Volume
-	mode round.Mode // ModeLive, or ModeStop if it is copied while the guest is paused
-	step step       // step of the guest's cut in which its instant is fixed
-	base *baseline
+	way  pages.Way
+	step step // step of the guest's cut in which its instant is fixed
 	// instead is used if this volume does not support the guest (vmm.ErrUnsupported), or nil.
 	instead  *volume
 	forecast bool // the session's forecast includes it
@@ -37,105 +37,67 @@ type volume struct {
 	stored  []stored         // objects that are in the repository
 }
 
-// objectKey identifies an object in the image of a guest.
-type objectKey struct{ kind, name string }
-
-func keyOf(o capture.Object) objectKey { return objectKey{o.Kind, o.Name} }
-
 // stored is an object that is in the repository.
 type stored struct {
-	objectKey
-	image     *repository.Image
-	dataBytes int64 // size without holes
-}
-
-// baseline is what the next checkpoint of a volume builds on: the volume's objects in the newest
-// checkpoint that is known to be committed. It is empty if there is none.
-//
-// Concurrency: owned by the worker of the guest's cluster.
-type baseline struct {
-	images map[objectKey]*repository.Image
-	epoch  uint64 // of that checkpoint; 0 if the images are origins
-	failed bool   // images were dropped because a round could not store its own
-	inTier bool   // images were dropped because parts of them are only in the tier
-
-	origins map[objectKey]Origin // what the volume was restored from, unless a checkpoint was committed since
-
-	restored   bool // images are those from which the guest was restored
-	partial    bool // some of them lack parts, which count as written
-	incomplete bool // images were dropped because the repository has lost a part of them
-}
-
-// keep makes v the baseline of the next checkpoint, because the checkpoint of v was committed.
-func (v *volume) keep() {
-	*v.base = baseline{images: map[objectKey]*repository.Image{}}
-	for _, o := range v.stored {
-		v.base.images[o.objectKey] = o.image
-	}
-	v.instant.Keep()
-}
-
-// volumeKey identifies a volume, except for tracked memory. object is the volume's first one.
-type volumeKey struct {
-	guest  string
-	object objectKey
-}
-
-// baseline returns the baseline of a volume.
-func (w *worker) baseline(guest, kind, name string) *baseline {
-	key := volumeKey{guest, objectKey{kind, name}}
-	if w.bases[key] == nil {
-		w.bases[key] = &baseline{}
-	}
-	return w.bases[key]
+	kind, name string
+	image      *repository.Image
+	dataBytes  int64 // size without holes
 }
 
 // chooseVolumes decides which parts of a guest are captured, and how. If the requested mode is not
 // possible, it returns an error and never chooses another mode.
-func (w *worker) chooseVolumes(ctx context.Context, s *session, g *guestCut) error {
-	mode := round.ModeStop
-	if s.options.Mode != round.ModeStop {
-		t, err := w.track(ctx, g.Guest, s.budget)
-		switch {
-		case err == nil:
-			mode, g.tracking = round.ModeLive, t
-			t.tracker.SetFine(s.lean)
-			g.volumes = append(g.volumes, &volume{
-				Volume: t.volume(g.Guest), mode: round.ModeLive, step: stepProtect, base: &t.base, instant: capture.Nothing{},
-			})
-		case s.options.Mode == round.ModeLive || ctx.Err() != nil:
-			return fault.Wrap(fault.Invalid, err, "guest %s cannot be captured live", g.Spec.Name)
-		default:
-			g.report.ModeReason = err.Error()
-		}
-	}
-	g.report.Mode = mode.String()
-	if mode == round.ModeStop {
-		if err := w.awaitMemory(ctx, g.Guest); err != nil {
-			return err
-		}
-		for _, m := range g.Machine.Memory() {
-			g.volumes = append(g.volumes, w.copier(s, g, capture.File{
-				Name: m.Name, Path: m.Path, Offset: m.Offset, Size: int64(m.Size), Memory: true,
-			}))
-		}
+func (s *session) chooseVolumes(ctx context.Context, g *guestCut) error {
+	if err := s.chooseMemory(ctx, g); err != nil {
+		return err
 	}
 	for _, d := range g.disks {
-		var copier *volume // nil: the disk can only be read through QEMU, whatever the mode
-		if d.Overlay != "" {
-			copier = w.copier(s, g, capture.File{Name: d.Name, Path: d.Overlay, Trim: true})
-		}
-		if copier != nil && s.options.Mode == round.ModeStop {
-			g.volumes = append(g.volumes, copier)
-			continue
-		}
-		g.volumes = append(g.volumes, &volume{
+		v := &volume{
 			Volume: &capture.Disk{Machine: g.Machine, Name: d.Name, Dir: g.Dir, ScratchBytes: s.scratch / s.writableDisks()},
-			mode:   round.ModeLive, step: stepDisks, base: w.baseline(g.Spec.Name, storage.KindDiskData, d.Name), instant: capture.Nothing{},
-			instead: copier,
-		})
+			way:    pages.Live, step: stepDisks, instant: capture.Nothing{},
+		}
+		if d.Overlay != "" { // otherwise the disk can only be read through QEMU, whatever the mode
+			v.instead = s.copier(g, stepDisks, capture.File{Name: d.Name, Path: d.Overlay, Trim: true})
+		}
+		if way, _ := pages.PlanWay(s.options.Mode, v.instead != nil, nil); way == pages.Copied { // arm finds obstacles
+			v = v.instead
+		}
+		g.volumes = append(g.volumes, v)
 	}
 	return nil
+}
+
+func (s *session) chooseMemory(ctx context.Context, g *guestCut) error {
+	var obstacle error
+	if s.options.Mode != round.ModeStop {
+		g.tracker, obstacle = g.draft.Track(ctx, func(lost error) (pages.Tracker, error) {
+			if lost != nil {
+				s.node.Host.Log.Warn("restarting the tracking of writes", "cluster", g.Cluster, "guest", g.Spec.Name, "error", lost)
+			}
+			return s.node.tracking().Start(ctx, g.Guest, s.budget)
+		})
+	}
+	switch way, err := pages.PlanWay(s.options.Mode, true, obstacle); {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case err != nil:
+		return fault.Wrap(fault.Invalid, err, "guest %s cannot be captured live", g.Spec.Name)
+	case way == pages.Live:
+		g.report.Mode = round.ModeLive.String()
+		g.volumes = append(g.volumes, &volume{Volume: g.tracker, way: way, step: stepProtect, instant: capture.Nothing{}})
+		return nil
+	case obstacle != nil:
+		g.report.ModeReason = obstacle.Error()
+	}
+	g.report.Mode = round.ModeStop.String()
+	for _, m := range g.Machine.Memory() {
+		g.volumes = append(g.volumes, s.copier(g, stepCopy, capture.File{
+			Name: m.Name, Path: m.Path, Offset: m.Offset, Size: int64(m.Size), Memory: true,
+		}))
+	}
+	if err := g.draft.EndRelay(); err != nil {
+		return err
+	}
+	return s.node.Lazy.AwaitMemory(ctx, g.Guest, lazyPatience)
 }
 
 // writableDisks returns how many disks the checkpoint contains.
@@ -156,11 +118,8 @@ func (s *session) reserveScratch() (err error) {
 
 // copier returns a volume that is copied while the guest is paused. If the copy does not fit into
 // the budget, the volume is stored during the pause.
-func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
-	v := &volume{mode: round.ModeStop, step: stepDisks, base: w.baseline(g.Spec.Name, storage.KindDisk, f.Name), instant: capture.Nothing{}}
-	if f.Memory {
-		v.step, v.base = stepCopy, w.baseline(g.Spec.Name, storage.KindMemory, f.Name)
-	}
+func (s *session) copier(g *guestCut, in step, f capture.File) *volume {
+	v := &volume{way: pages.Copied, step: in, instant: capture.Nothing{}}
 	v.Volume = s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
 		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this object is stored",
 			"cluster", s.cluster.Name, "epoch", s.epoch, "object", o.Name)
@@ -169,31 +128,32 @@ func (w *worker) copier(s *session, g *guestCut, f capture.File) *volume {
 	return v
 }
 
-// arm prepares the volumes of one mode for the cut, while the guests run.
-func (s *session) arm(ctx context.Context, mode round.Mode) error {
+// arm prepares the volumes of one way for the cut, while the guests run.
+func (s *session) arm(ctx context.Context, way pages.Way) error {
 	return s.each(ctx, "protect", func(ctx context.Context, g *guestCut) error {
 		begun := time.Now()
 		for i, v := range g.volumes {
-			if v.mode != mode {
+			if v.way != way {
 				continue
 			}
-			// An audit takes everything, to compare it with what the Tracker knows.
-			full := len(v.base.images) == 0 || s.options.Audit || s.options.Full
-			err := pacer.Background(func() error { return v.Arm(ctx, full) })
-			switch {
-			case v.instead != nil && errors.Is(err, vmm.ErrUnsupported) && s.options.Mode == round.ModeLive:
-				return fault.Wrap(fault.Invalid, err, "guest %s cannot be captured live", g.Spec.Name)
-			case v.instead != nil && errors.Is(err, vmm.ErrUnsupported):
-				g.report.DisksReason = err.Error()
-				g.volumes[i] = v.instead
-			case err != nil:
+			err := pacer.Background(func() (err error) {
+				if v.step != stepProtect {
+					return v.Arm(ctx, true) // it can read all its data anyway
+				}
+				g.report.BuiltOnRestore, err = g.draft.Arm(ctx)
+				g.report.ArmUs = micros(begun)
+				return err
+			})
+			if v.instead != nil && errors.Is(err, vmm.ErrUnsupported) {
+				if _, refused := pages.PlanWay(s.options.Mode, true, err); refused != nil {
+					return fault.Wrap(fault.Invalid, refused, "guest %s cannot be captured live", g.Spec.Name)
+				}
+				g.report.DisksReason, g.volumes[i] = err.Error(), v.instead
+			} else if err != nil {
 				return guest.MachineFault(err)
 			}
-			if v.step == stepProtect {
-				g.report.ArmUs, g.report.BuiltOnRestore = micros(begun), v.base.restored && !full
-			}
 		}
-		if slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks && v.mode == round.ModeStop }) {
+		if slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks && v.way == pages.Copied }) {
 			return s.node.Lazy.AwaitOverlays(ctx, g.Guest, lazyPatience) // their files are copied
 		}
 		return nil
@@ -227,7 +187,7 @@ func (s resumedSession) open(ctx context.Context, g *guestCut) (err error) {
 
 // storeVolume stores a volume as it was at the cut in the repository, then frees its memory.
 func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume, meter *storage.Meter) error {
-	if v.mode == round.ModeLive {
+	if v.way == pages.Live {
 		// PutImage waits for reads that have begun, and a disk may hang. This ends them.
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()
 	}
@@ -236,7 +196,7 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 			return err
 		}
 	}
-	if err := v.instant.Whole(ctx); err != nil {
+	if err := g.draft.Seal(ctx, v.instant); err != nil {
 		return captureFault(err)
 	}
 	cost, r := v.instant.Stats(), g.report
@@ -248,30 +208,23 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 	return v.instant.Close()
 }
 
-// putOptions completes the options with which an object of a volume is stored.
-func (s *session) putOptions(g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) repository.PutOptions {
+// referring lets an object refer to the guest's base images.
+func (g *guestCut) referring(o capture.Object, opt repository.PutOptions) repository.PutOptions {
 	opt.Refer, opt.Prefer = manifest.Kind(o.Kind).MayRefer(), g.Bases.Files()
-	opt.Fingerprint = v.mode == round.ModeStop // finds unchanged data; a live capture knows it
-	if base := v.base.images[keyOf(o)]; base != nil && base.Ref.Size == o.Size() && !s.options.Full {
-		opt.Base, opt.Audit, opt.Patch = base, s.options.Audit, o.Kind == storage.KindDiskData || s.lean
-	}
-	if v.step == stepProtect && !s.options.Full && !s.options.Audit {
-		opt.Ahead = g.tracking.ahead.of(o.Name)
-	}
 	return opt
 }
 
 // store stores one object of a volume in the repository.
 func (s *session) store(ctx context.Context, g *guestCut, v *volume, o capture.Object, opt repository.PutOptions) error {
 	opt.Hashed = s.noteHashed(g, o.Kind)
-	image, err := s.writer.PutImage(ctx, o.Source, s.putOptions(g, v, o, opt))
+	image, err := g.draft.Put(ctx, v.way, o, g.referring(o, opt))
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("store %s %s: %w", o.Kind, o.Name, captureFault(err))
 	}
-	v.stored = append(v.stored, stored{keyOf(o), image, o.Data().Bytes()})
+	v.stored = append(v.stored, stored{o.Kind, o.Name, image, o.Data().Bytes()})
 	return nil
 }
 

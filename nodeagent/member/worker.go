@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/tier"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -26,22 +27,12 @@ type worker struct {
 	rounds *Rounds // immutable
 
 	// Only the goroutine of run accesses these:
-	session *session                // state of the present round; nil if there is none
-	phase   phase                   // phase of session; nil if the round cannot advance
-	tracked map[string]*tracking    // by guest
-	bases   map[volumeKey]*baseline // baselines of all volumes except tracked memory
-	origins *originSearch           // nil unless guests were restored and no round has been prepared since
-	pending []*volume               // volumes that are durable, but whose round is not committed or aborted yet
-
-	// The same goroutine owns these:
-	source    *tier.Source    // the cluster's way into the tier
-	begun     round.Action    // that has prepared the last round
-	keptAt    time.Time       // when kept was set
-	kept      uint64          // epoch of the last round that it has seen committed; 0: none
-	committed uint64          // the same for direct rounds
-	base      uint64          // the only stable checkpoint that the baselines of kept need; 0: unknown
-	shared    []basefile.File // see sharedFiles; nil until they are known
-	disks     overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
+	session *session // state of the present round; nil if there is none
+	phase   phase    // phase of session; nil if the round cannot advance
+	chain   *pages.Chain
+	source  *tier.Source    // the cluster's way into the tier
+	shared  []basefile.File // see sharedFiles; nil until they are known
+	disks   overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
 
 	usage       map[string]usage // of each guest, when its last image was stored
 	storedBases map[repository.Ref]storedBase
@@ -53,13 +44,21 @@ type worker struct {
 	abandon context.CancelFunc // cancels the action in progress; guarded by mu
 	storing round.ID           // round whose repository operations leave cancels; guarded by mu
 	leave   context.CancelFunc // cancels a round's repository operations; nil before the first round; guarded by mu
-	asked   chan func()        // functions that the worker calls between two actions
 	wake    chan struct{}      // has room for one value, which is sent when queue grows
 }
 
 func newWorker(r *Rounds) *worker {
-	return &worker{rounds: r, wake: make(chan struct{}, 1), asked: make(chan func()), tracked: map[string]*tracking{}, bases: map[volumeKey]*baseline{},
-		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{}, source: r.node.Tier.Source(r.cluster.Name)}
+	n, name := r.node, r.cluster.Name
+	source := n.Tier.Source(name)
+	return &worker{
+		rounds: r, wake: make(chan struct{}, 1), source: source,
+		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{},
+		chain: &pages.Chain{
+			Cluster: name, Node: n.Host.Node, Tier: chainTier{source},
+			InTier:  func(epoch uint64) bool { return n.Tier.Holds(name, epoch) },
+			Durable: func(epoch uint64) { n.Wire.Plane.Durable(name, epoch) },
+		},
+	}
 }
 
 // hand queues actions. An Abandon takes effect at once. hand never blocks.
@@ -81,8 +80,7 @@ func (w *worker) hand(actions []round.Action) {
 	}
 }
 
-// run carries out actions until ctx ends. Then it resumes paused guests, frees all memory and ends
-// the tracking of writes.
+// run carries out actions until ctx ends. Then it resumes paused guests and frees all memory.
 func (w *worker) run(ctx context.Context) {
 	for {
 		a, actionCtx, ok := w.next(ctx)
@@ -90,13 +88,11 @@ func (w *worker) run(ctx context.Context) {
 			select {
 			case <-w.wake:
 				continue
-			case f := <-w.asked:
-				f()
-				continue
 			case <-ctx.Done():
-				if err := errors.Join(w.free(), w.untrack()); err != nil {
+				if err := w.free(); err != nil {
 					w.rounds.node.Host.Log.Error("cannot clean up after the last round", "cluster", w.rounds.cluster.Name, "error", err)
 				}
+				w.chain.Close()
 				w.source.Close()
 				w.awaitHooks()
 				return
@@ -237,9 +233,9 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 		}
 		return nil, w.session.tryResume(ctx)
 	case round.KeepImage:
-		return nil, w.keep(a.Round.Epoch)
+		return nil, errors.Join(w.discard(), w.chain.Commit(workerCtx, uint64(a.Round.Epoch)))
 	case round.DiscardImage, round.ForgetImage:
-		w.pending = nil
+		w.chain.Abort()
 		return nil, w.discard()
 	default:
 		return nil, fault.New(fault.Internal, "action %s is out of order (phase %T)", a, present)
@@ -251,22 +247,15 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 	r.done.Store(0)
 	r.total.Store(0)
 	for _, g := range s.finished {
-		w.chooseOverlays(g)
+		if err := s.borrow(ctx, g); err != nil {
+			return err
+		}
+		g.chooseOverlays()
 	}
 	image, err := s.persist(ctx, func(done, total uint64) {
 		r.done.Store(done)
 		r.total.Store(total)
 	})
-	var volumes []*volume
-	for _, g := range slices.Concat(s.guests, s.finished) {
-		volumes = slices.Concat(volumes, g.volumes, g.bootFiles)
-	}
-	if err != nil && (!s.options.IsTransient() || errors.Is(err, repository.ErrDiverged)) {
-		// The baseline may be missing in the repository, so the next checkpoint reads everything.
-		for _, v := range volumes {
-			*v.base = baseline{failed: true}
-		}
-	}
 	if err != nil {
 		return err
 	}
@@ -282,7 +271,6 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 	if err != nil {
 		return fmt.Errorf("encode image: %w", err)
 	}
-	w.pending = volumes
 	// Free the round's memory now, because its outcome may take long to arrive.
 	if err := w.discard(); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/object"
-	"fermata/nodeagent/capture"
+	"fermata/nodeagent/internal/pages"
 )
 
 type buffer = [object.LeafBytes]byte
@@ -49,7 +49,7 @@ func (p *Plan) eachLeaf(ctx context.Context, t *target, parts extent.Set, use fu
 	return g.Wait()
 }
 
-func (p *Plan) applyMemory(ctx context.Context, t *target, tracker *capture.Tracker) (int64, error) {
+func (p *Plan) applyMemory(ctx context.Context, t *target, tracker pages.Tracker) (int64, error) {
 	written, err := tracker.Written(t.name)
 	if err != nil {
 		return 0, err

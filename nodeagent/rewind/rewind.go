@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/member"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -22,38 +23,20 @@ import (
 )
 
 // Known is what a node knows about a guest's memory and disks.
-type Known struct {
-	origins map[key]member.Origin
-	written map[string]extent.Set // by block of memory; an estimate
-}
+type Known = pages.Known
 
-// key identifies an object of an image.
-type key struct{ kind, name string }
+// Know is Learn without a context. The tracking is the guest's own.
+func Know(g *guest.Guest, _ *member.Restored) (Known, error) { return Learn(context.Background(), g) }
 
-// Know copies what the tracking of a guest knows. It does not block.
-func Know(g *guest.Guest, tracked *member.Restored) (Known, error) {
-	k := Known{origins: map[key]member.Origin{}, written: map[string]extent.Set{}}
-	var keys []key
-	for _, mem := range g.Machine.Memory() {
-		written, err := tracked.Tracker().Written(mem.Name)
-		if err != nil {
-			return k, fmt.Errorf("the writes to its memory are not known: %w", err)
-		}
-		k.written[mem.Name], keys = written, append(keys, key{storage.KindMemory, mem.Name})
-	}
+// Learn returns what is known about a guest, or why it cannot be put back in place.
+func Learn(ctx context.Context, g *guest.Guest) (Known, error) {
+	var disks []string
 	for _, d := range g.Spec.Disks {
 		if !d.ReadOnly {
-			keys = append(keys, key{storage.KindDiskData, d.Name})
+			disks = append(disks, d.Name)
 		}
 	}
-	for _, at := range keys {
-		origin, known := tracked.Origin(at.kind, at.name)
-		if !known {
-			return k, fmt.Errorf("%s %s has had no live checkpoint since its agent started", at.kind, at.name)
-		}
-		k.origins[at] = origin
-	}
-	return k, nil
+	return g.Pages().Know(ctx, disks)
 }
 
 // Source is the checkpoint to which a guest returns.
@@ -68,18 +51,19 @@ type Source struct {
 
 // Plan is the way of one guest back to a checkpoint.
 type Plan struct {
-	source Source
-	guest  *guest.Guest
-	known  Known
-	memory []*target
-	disks  []*diskTarget
+	source  Source
+	guest   *guest.Guest
+	known   Known
+	targets map[pages.Object]pages.Origin
+	memory  []*target
+	disks   []*diskTarget
 }
 
 // target is an object of the checkpoint.
 type target struct {
-	key
-	origin  member.Origin // describes it for the next Plan
-	differs extent.Set    // from the object's present origin
+	name    string
+	origin  pages.Origin // describes it for the next Plan
+	differs extent.Set   // from the object's present origin
 
 	image atomic.Pointer[repository.Opened] // see open
 }
@@ -95,27 +79,28 @@ func (t *target) open(ctx context.Context, reader *repository.Reader) (image *re
 
 // Survey compares what is known about a guest with a checkpoint. It changes nothing.
 func Survey(ctx context.Context, g *guest.Guest, known Known, source Source) (*Plan, error) {
-	p := &Plan{source: source, guest: g, known: known}
-	for at, origin := range known.origins {
+	p := &Plan{source: source, guest: g, known: known, targets: map[pages.Object]pages.Origin{}}
+	for at, origin := range known.Origins {
 		t, err := p.targetOf(ctx, at, origin)
 		if err != nil {
-			return nil, fmt.Errorf("%s %s: %w", at.kind, at.name, err)
+			return nil, fmt.Errorf("%s %s: %w", at.Kind, at.Name, err)
 		}
-		if at.kind == storage.KindMemory {
+		p.targets[at] = t.origin
+		if at.Kind == storage.KindMemory {
 			p.memory = append(p.memory, t)
 			continue
 		}
-		own, err := storage.DiskOwn(ctx, source, source.Image, at.name)
+		own, err := storage.DiskOwn(ctx, source, source.Image, at.Name)
 		if err != nil {
-			return nil, fmt.Errorf("disk %s: %w", at.name, err)
+			return nil, fmt.Errorf("disk %s: %w", at.Name, err)
 		}
 		p.disks = append(p.disks, &diskTarget{t, own})
 	}
 	return p, nil
 }
 
-func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*target, error) {
-	obj := storage.Find(p.source.Image, at.kind, at.name)
+func (p *Plan) targetOf(ctx context.Context, at pages.Object, from pages.Origin) (*target, error) {
+	obj := storage.Find(p.source.Image, at.Kind, at.Name)
 	if obj == nil || int64(obj.SizeBytes) != from.Ref.Size {
 		return nil, fault.New(fault.Mismatch, "the checkpoint has it in another size or form")
 	}
@@ -123,7 +108,7 @@ func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*targe
 	if err != nil {
 		return nil, err
 	}
-	t := &target{key: at, origin: member.Origin{Ref: ref, Guide: obj.Guide, Packs: p.source.Packs}}
+	t := &target{name: at.Name, origin: pages.Origin{Ref: ref, Guide: obj.Guide, Packs: p.source.Packs}}
 	if ref == from.Ref && from.Leaves != nil {
 		t.origin.Leaves = from.Leaves
 	} else if t.origin.Leaves, err = p.source.Reader.Leaves(ctx, ref); err != nil {
@@ -148,7 +133,7 @@ func (p *Plan) targetOf(ctx context.Context, at key, from member.Origin) (*targe
 	return t, nil
 }
 
-func (p *Plan) leavesOf(ctx context.Context, o member.Origin) ([]object.ID, error) {
+func (p *Plan) leavesOf(ctx context.Context, o pages.Origin) ([]object.ID, error) {
 	reader, err := p.source.Repository.NewGuidedReader(o.Packs)
 	if err != nil {
 		return nil, err
@@ -176,7 +161,7 @@ func leavesIn(parts extent.Set) (leaves []int) {
 // Verify reads and verifies what Apply would put back now. It keeps as much of that as the Cache takes.
 func (p *Plan) Verify(ctx context.Context) error {
 	for _, t := range p.memory {
-		if err := p.eachLeaf(ctx, t, p.known.written[t.name].Union(t.differs), nil); err != nil {
+		if err := p.eachLeaf(ctx, t, p.known.Written[t.name].Union(t.differs), nil); err != nil {
 			return fmt.Errorf("memory %s: %w", t.name, err)
 		}
 	}
@@ -189,29 +174,27 @@ func (p *Plan) Verify(ctx context.Context) error {
 }
 
 // Apply gives the guest's memory and disks the content of the checkpoint, and returns how many bytes had differed. The
-// checkpoint is the origin of tracked from then on.
+// checkpoint is the guest's origin from then on. The tracking is the guest's own, so the caller may pass nil.
 //
-// Preconditions: the guest is paused, and tracked is what Know was called with.
+// Preconditions: the guest is paused.
 // On error: the guest must never run again.
-func (p *Plan) Apply(ctx context.Context, tracked *member.Restored) (put int64, err error) {
-	if err := tracked.Tracker().Settle(ctx); err != nil {
-		return 0, err
-	}
-	for _, t := range p.memory {
-		n, err := p.applyMemory(ctx, t, tracked.Tracker())
-		if err != nil {
-			return 0, fmt.Errorf("memory %s: %w", t.name, err)
+func (p *Plan) Apply(ctx context.Context, _ *member.Restored) (put int64, err error) {
+	err = p.known.PutBack(ctx, p.targets, func(tracker pages.Tracker) error {
+		for _, t := range p.memory {
+			n, err := p.applyMemory(ctx, t, tracker)
+			if err != nil {
+				return fmt.Errorf("memory %s: %w", t.name, err)
+			}
+			put += n
 		}
-		put += n
-		tracked.SetOrigin(t.kind, t.name, t.origin)
-	}
-	for _, t := range p.disks {
-		n, err := p.applyDisk(ctx, t)
-		if err != nil {
-			return 0, fmt.Errorf("disk %s: %w", t.name, err)
+		for _, t := range p.disks {
+			n, err := p.applyDisk(ctx, t)
+			if err != nil {
+				return fmt.Errorf("disk %s: %w", t.name, err)
+			}
+			put += n
 		}
-		put += n
-		tracked.SetOrigin(t.kind, t.name, t.origin)
-	}
-	return put, tracked.Tracker().Rebase(ctx)
+		return nil
+	})
+	return put, err
 }

@@ -8,7 +8,7 @@ import (
 
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
-	"fermata/nodeagent/member"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 )
@@ -33,15 +33,15 @@ func TestTarget_RefusesLeavesOfAnotherImage(t *testing.T) {
 	check(err)
 	reader, err := repo.NewGuidedReader(result.Packs)
 	check(err)
-	at := key{storage.KindMemory, "ram"}
+	at := pages.Object{Kind: storage.KindMemory, Name: "ram"}
 	image := &api.GuestImage{Objects: []*api.ImageObject{storage.ObjectOf(storage.KindMemory, "ram", refs[0])}}
 	p := &Plan{source: Source{Reader: reader, Image: image}}
 	for _, ref := range refs { // that of the checkpoint itself, and another
 		leaves, err := reader.Leaves(t.Context(), ref)
 		check(err)
-		_, err = p.targetOf(t.Context(), at, member.Origin{Ref: ref, Leaves: leaves})
+		_, err = p.targetOf(t.Context(), at, pages.Origin{Ref: ref, Leaves: leaves})
 		check(err)
-		_, err = p.targetOf(t.Context(), at, member.Origin{Ref: ref, Leaves: make([]object.ID, 1)})
+		_, err = p.targetOf(t.Context(), at, pages.Origin{Ref: ref, Leaves: make([]object.ID, 1)})
 		if !errors.Is(err, repository.ErrWrongLeaves) {
 			t.Errorf("zeros under the name %s: %v", ref, err)
 		}

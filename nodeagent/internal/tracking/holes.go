@@ -1,4 +1,4 @@
-package member
+package tracking
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 )
 
 // holeMark returns a text that changes whenever the machine punches holes into its memory files.
-func holeMark(ctx context.Context, g *guest.Guest) (string, error) {
-	if m, ok := g.Machine.(vmm.HolePuncher); ok {
+func holeMark(ctx context.Context, machine guest.Machine) (string, error) {
+	if m, ok := machine.(vmm.HolePuncher); ok {
 		return m.HoleMark(ctx)
 	}
 	return "", nil
@@ -23,35 +23,24 @@ func holeMark(ctx context.Context, g *guest.Guest) (string, error) {
 var errPunched = errors.New("its balloon has removed pages from shared memory")
 
 // unpunched returns errPunched if the guest's memory has got holes since its tracking began.
-func (t *tracking) unpunched(ctx context.Context, g *guest.Guest) error {
-	now, err := holeMark(ctx, g)
+func (t *Memory) unpunched(ctx context.Context) error {
+	now, err := holeMark(ctx, t.machine)
 	if err == nil && now != t.holeMark {
 		err = errPunched
 	}
 	return err
 }
 
-// trackedMemory is the Volume of a guest's memory that is captured live.
-type trackedMemory struct {
-	*capture.Tracker
-	unpunched func(context.Context) error
-}
-
-// volume returns the Volume of the guest's memory.
-func (t *tracking) volume(g *guest.Guest) capture.Volume {
-	return trackedMemory{t.tracker, func(ctx context.Context) error { return t.unpunched(ctx, g) }}
-}
-
 // Fix implements capture.Volume.
-func (m trackedMemory) Fix(ctx context.Context, patience time.Duration, hid capture.Hidden) (capture.Instant, error) {
-	instant, err := m.Tracker.Fix(ctx, patience, hid)
+func (t *Memory) Fix(ctx context.Context, patience time.Duration, hid capture.Hidden) (capture.Instant, error) {
+	instant, err := t.Tracker.Fix(ctx, patience, hid)
 	if err != nil {
 		return nil, err
 	}
-	return trackedInstant{instant, m.unpunched}, nil
+	return trackedInstant{instant, t.unpunched}, nil
 }
 
-// trackedInstant is the Instant of a trackedMemory.
+// trackedInstant is the Instant of a Memory.
 type trackedInstant struct {
 	capture.Instant
 	unpunched func(context.Context) error

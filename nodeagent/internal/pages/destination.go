@@ -1,0 +1,72 @@
+package pages
+
+import (
+	"context"
+	"fmt"
+
+	"fermata/imageio/manifest"
+	"fermata/imageio/repository"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
+)
+
+// destination is where a round writes to.
+type destination struct {
+	repo *repository.Repository
+	// fit returns what the destination can use of a base, which stays as it is.
+	fit func(at GuestObject, b *base) (fitted, error)
+	end func() // is called after the round
+}
+
+// fitted is a base as one round can use it.
+type fitted struct {
+	partial  *repository.Partial
+	unusable Reason // if set, partial does not count
+}
+
+func (c *Chain) toRepository(ctx context.Context, repo *repository.Repository, epoch uint64) (destination, error) {
+	if err := c.awaitSearch(ctx); err != nil {
+		return destination{}, err
+	}
+	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: c.Cluster, Epoch: epoch}); err != nil {
+		return destination{}, fmt.Errorf("look for new packs: %w", err)
+	}
+	return destination{repo: repo, end: func() {}, fit: func(_ GuestObject, b *base) (f fitted, err error) {
+		if b.image != nil {
+			f.partial, err = repo.Fit(b.image, nil)
+		} else if f.partial = b.found.Load(); f.partial == nil {
+			f.unusable = First
+		}
+		return f, err
+	}}, nil
+}
+
+// toTier returns a destination whose images need no stable checkpoint but t.Base, because only that is kept for them.
+func (c *Chain) toTier(stable *repository.Repository, t round.Transient) (destination, error) {
+	drained, known := c.Tier.Stable(t.Base)
+	moves, kept := c.stable != t.Base, c.kept
+	if moves && (c.stable == 0 || !known) {
+		return destination{}, fault.New(fault.Mismatch, "the guests have no stable checkpoint to build on")
+	}
+	repo, end, err := c.Tier.Begin(stable, t)
+	if err != nil {
+		return destination{}, err
+	}
+	c.Tier.ForgetGone()
+	if moves && !t.Releases {
+		c.Durable(t.Base)
+	}
+	return destination{repo: repo, end: end, fit: func(at GuestObject, b *base) (f fitted, err error) {
+		var onto *repository.Image
+		if moves {
+			onto = drained[at]
+		}
+		if b.epoch != kept || moves && onto == nil {
+			return fitted{unusable: offChain}, nil
+		}
+		if f.partial, err = repo.Fit(b.image, onto); moves || !repo.Owns(b.image) {
+			c.Tier.ForgetGone() // Fit has added packs to the index
+		}
+		return f, err
+	}}, nil
+}
