@@ -29,6 +29,9 @@ A guest must not be able to command your terminal, so the command removes escape
 sequences and control characters. --raw keeps them. So does --offset if the
 output is not a terminal, because programs count its bytes.
 
+--follow ends when the guest ends or is rolled back. After a rollback, the
+output begins anew.
+
 With --attach, you can also type, one person at a time. Ctrl-] or the end of
 standard input detaches. Escape sequences are kept, unless --raw=false.`,
 		Example: `  fermata cluster console demo a
