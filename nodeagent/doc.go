@@ -20,6 +20,7 @@
 //
 //	capture     captures memory and disks as of one instant, live or by copying
 //	pacer       throttles storing while guests lack processors
+//	ram         (internal) keeps the account of the node's memory
 //	pinning     chooses processors and NUMA nodes for pinned guests
 //	hooks       runs a guest's commands and freezes its file systems around a cut
 //	seed        makes the disk from which cloud-init configures a guest

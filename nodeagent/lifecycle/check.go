@@ -122,10 +122,11 @@ func withLifeSigns(report func(*api.CheckGuestsUpdate) error) (serial func(*api.
 // checkRoom refuses guests that do not fit into the node's memory even when the cluster's present
 // guests are gone.
 func (k *Keeper) checkRoom(req *api.CreateGuestsRequest) error {
-	left := uint64(max(k.Host.MemoryFree(), 0))
+	free := k.Host.MemoryFree()
 	if c := k.Host.Cluster(req.Cluster); c != nil {
-		left += uint64(c.Memory())
+		free += c.Memory()
 	}
+	left := uint64(max(free, 0))
 	for _, spec := range req.Guests {
 		if spec.MemoryBytes > left {
 			return k.noRoom(req.Cluster, spec, left)

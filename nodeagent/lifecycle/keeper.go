@@ -52,8 +52,7 @@ type Keeper struct {
 	rewinding rewind.Cache
 	bootFiles bootCache
 
-	sharing sync.Mutex // held while the files of shared memory are created or linked
-	room    sync.Mutex // serialises reservations of memory; taken before the locks of Host
+	room sync.Mutex // serialises reservations of memory, also for shared files; taken before the locks of Host
 }
 
 // New returns the Keeper of a node.

@@ -12,6 +12,7 @@ import (
 
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/pager"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -103,13 +104,14 @@ func (k *Keeper) touchedPath(image *api.GuestImage) string {
 }
 
 // shareBase sets the Base and the Record of block number i. They are hard links in the guest's memory directory, to the
-// files of another guest from the same image if there is one. So they disappear with the last guest.
+// files of another guest from the same image if there is one. So they disappear with the last guest. A new file
+// must fit into the node's memory.
 func (k *Keeper) shareBase(block *pager.Block, memDir string, i int) error {
 	const recordSuffix = ".arrived"
-	name := fmt.Sprintf("base-%d-%s", i, block.Image.ID)
+	name := ram.SharedName(i, block.Image.ID)
 	block.Base, block.Record = filepath.Join(memDir, name), filepath.Join(memDir, name+recordSuffix)
-	k.sharing.Lock()
-	defer k.sharing.Unlock()
+	k.room.Lock()
+	defer k.room.Unlock()
 	guests, err := os.ReadDir(k.Host.MemoryDir)
 	if err != nil {
 		return err
@@ -125,6 +127,10 @@ func (k *Keeper) shareBase(block *pager.Block, memDir string, i int) error {
 		if err := os.Remove(block.Base); err != nil { // the other guest is being destroyed
 			return err
 		}
+	}
+	if free := k.Host.MemoryFree(); free < block.Image.Size {
+		return fallback{fault.New(fault.NoSpace, "sharing its memory takes a further %d MiB, but node %s has %d MiB free",
+			block.Image.Size>>20, k.Host.Node, max(free, 0)>>20)}
 	}
 	if err := os.WriteFile(block.Base, nil, 0o600); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -105,6 +106,7 @@ func (f *fileSystem) addFreed(dir string) error {
 		case errors.Is(err, fs.ErrNotExist): // the guest has ended meanwhile, or was adopted
 		case err != nil:
 			return err
+		case st.Nlink > 1 && ram.IsShared(filepath.Base(path)): // other branches keep it
 		case f.huge:
 			f.freed += uint64(st.Size)
 		default:

@@ -70,8 +70,8 @@ func TestPlanLoad(t *testing.T) {
 		{Asked: auto, DataBytes: LazyFrom, NotKept: errWhy}: "[{lazy why} {eager }]",
 		{Asked: auto, DataBytes: LazyFrom, NotLazy: errWhy}: "[{eager why}]",
 		{Asked: auto, DataBytes: LazyFrom, Anonymous: true}: "[{eager anonymous memory would lose its huge pages}]",
-		{Asked: auto, Shareable: true}:                      "[{shared } {eager }]",
-		{Asked: lazy, Shareable: true}:                      "[{shared }]",
+		{Asked: auto, Shareable: true}:                      "[{shared } {lazy } {eager }]",
+		{Asked: lazy, Shareable: true}:                      "[{shared } {lazy }]",
 		{Asked: lazy, Anonymous: true, Kept: true}:          "[{in-place } {lazy }]",
 		{Asked: lazy, NotLazy: errWhy}:                      "[]",
 	} {

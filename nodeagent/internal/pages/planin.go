@@ -46,7 +46,10 @@ func PlanLoad(f LoadFacts) (ways []Load, err error) {
 	if f.Kept {
 		ways = append(ways, Load{Way: api.WayInPlace})
 	}
-	if ways = append(ways, fresh); fresh.Way != api.WayEager && !asked {
+	if ways = append(ways, fresh); fresh.Way == api.WayShared { // whether its file fits shows only when that is reserved
+		ways = append(ways, Load{Way: api.WayLazy})
+	}
+	if fresh.Way != api.WayEager && !asked {
 		ways = append(ways, Load{Way: api.WayEager})
 	}
 	return ways, nil

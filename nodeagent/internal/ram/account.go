@@ -47,6 +47,11 @@ func SharedName(block int, image fmt.Stringer) string {
 	return fmt.Sprintf("%s%d-%s", sharedPrefix, block, image)
 }
 
+// IsShared reports whether a name is a result of SharedName.
+func IsShared(name string) bool {
+	return strings.HasPrefix(name, sharedPrefix) && !strings.Contains(name, ".")
+}
+
 // Free returns how much memory is left for further guests and shared files. It may be negative.
 func (a *Account) Free() int64 {
 	limit := a.limit
@@ -59,7 +64,7 @@ func (a *Account) Free() int64 {
 	defer a.counting.Unlock()
 	// In full, because a branch that touches a hole fills it, and one that writes a page has it a second time.
 	shared, err := sumFiles(a.dirs.Memory, func(name string, st *unix.Stat_t) int64 {
-		if strings.HasPrefix(name, sharedPrefix) && !strings.Contains(name, ".") {
+		if IsShared(name) {
 			return st.Size
 		}
 		return 0
