@@ -190,6 +190,9 @@ func (a *Agent) limitTables(t *hostfile.Tables) {
 // Run recovers the guests of an earlier agent, then serves until ctx ends. Guests outlive it unless
 // Config.DestroyOn is the reason.
 func (a *Agent) Run(ctx context.Context) (err error) {
+	if err := a.checkFirstStart(); err != nil {
+		return err
+	}
 	var p parts
 	if p.journal, err = journal.Open(a.cfg.StateDir); err != nil {
 		return err

@@ -1,7 +1,10 @@
 package nodeagent
 
 import (
+	"errors"
+	"net"
 	"os"
+	"syscall"
 
 	"fermata/protocol/fault"
 )
@@ -14,4 +17,21 @@ func (a *Agent) checkStateDir() error {
 		return fault.WithHint(err, "mount its file system; if it was removed, restart the agent")
 	}
 	return nil
+}
+
+// checkFirstStart keeps the agent from beginning a new journal below an empty mount point, which would call all guests
+// of the node gone. Their data plane outlives agents, so it still has the fabric's port then.
+func (a *Agent) checkFirstStart() error {
+	if files, _ := os.ReadDir(a.cfg.StateDir); len(files) > 0 { // the journal reports errors
+		return nil
+	}
+	l, err := net.Listen("tcp", a.cfg.FabricListen)
+	if err == nil {
+		return l.Close()
+	}
+	if !errors.Is(err, syscall.EADDRINUSE) {
+		return nil // the data plane reports it
+	}
+	return fault.WithHint(fault.Wrap(fault.Unavailable, err, "state_dir %s is empty, but fabric_listen is in use",
+		a.cfg.StateDir), "if this node has run guests, mount the file system of state_dir; otherwise choose another port")
 }

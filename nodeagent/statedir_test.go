@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"net"
 	"os"
 	"testing"
 
@@ -16,5 +17,18 @@ func TestServer_CreatesNoGuestInAnEmptyMountPoint(t *testing.T) {
 		if left, _ := os.ReadDir(dir); fault.ClassOf(err) != fault.Unavailable || len(left) > 0 {
 			t.Errorf("error %v, files %v; want class %s and none", err, left, fault.Unavailable)
 		}
+	}
+}
+
+func TestRun_BeginsNoJournalInAnEmptyMountPoint(t *testing.T) {
+	plane, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = plane.Close() }()
+	a := &Agent{cfg: Config{StateDir: t.TempDir(), FabricListen: plane.Addr().String()}}
+	err = a.Run(t.Context())
+	if left, _ := os.ReadDir(a.cfg.StateDir); fault.ClassOf(err) != fault.Unavailable || len(left) > 0 {
+		t.Errorf("error %v, files %v; want class %s and none", err, left, fault.Unavailable)
 	}
 }
