@@ -36,7 +36,7 @@ CONCURRENT := ./vmm/qemu/... ./coordinator/... ./nodeagent/... ./cmd/fermata ./c
 # a build without failpoints. Their quick tests run a second time under the race detector, except
 # for those in SEQUENTIAL, which use a single goroutine and would take minutes.
 TWICE := ./imageio/repository ./nodeagent/capture ./imageio/index ./imageio/pack \
-	./protocol/failpoint ./protocol/mustrun ./vmm/inject
+	./protocol/failpoint ./protocol/mustrun ./vmm/inject ./nodeagent/internal/pages
 SEQUENTIAL := CrashAnywhere|FlippedByte|^TestPrune_Beside|BytesAnObject|DiesWithoutHarm
 
 # The guests of these packages send at a fixed rate. On a slow machine, they have no time for anything

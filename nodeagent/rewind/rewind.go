@@ -119,7 +119,7 @@ func (p *Plan) targetOf(ctx context.Context, at pages.Object, from pages.Origin)
 	}
 	if from.Leaves == nil {
 		if from.Leaves, err = p.leavesOf(ctx, from); err != nil { // this says nothing about the checkpoint
-			return nil, fault.New(fault.NotFound, "the image from which it was restored cannot be read: %v", err)
+			return nil, fault.New(fault.Unavailable, "the image from which it was restored cannot be read: %v", err)
 		}
 	}
 	if err := repository.CheckLeaves(from.Ref, from.Leaves); err != nil {
