@@ -45,11 +45,19 @@ type slot struct {
 
 func newPool(b *Budget, unit int64) *pool { return &pool{budget: b, unit: unit, free: noSlot} }
 
-// warm grows the pool to size bytes, or as far as the budget allows.
+// warm grows the pool to size bytes, but beyond its first slab only within the first half of the budget. Other guests
+// need the rest: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
 //
 // Preconditions: no cut uses the pool yet.
 func (p *pool) warm(size int64) {
-	for int64(len(p.all))*slabBytes < size && p.warmSlab(0) {
+	for int64(len(p.all))*slabBytes < size {
+		floor := p.budget.size / 2
+		if len(p.all) == 0 {
+			floor = 0
+		}
+		if !p.warmSlab(floor) {
+			return
+		}
 	}
 }
 
