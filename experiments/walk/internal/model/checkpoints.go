@@ -80,7 +80,8 @@ func (m *Model) judgeChoices(t Turn) error {
 		}
 		for _, c := range m.Checkpoints(r.Cluster) {
 			eligible := r.Choice == Latest || c.Cut.From.After(m.begun[r.Cluster])
-			if eligible && c.Epoch > used.Epoch && !m.Doubtful(c, t.Away...) && !m.givenUp(t, c) {
+			forced := c.Transient && slices.Contains(t.Forced, c.Cluster)
+			if eligible && !forced && c.Epoch > used.Epoch && !m.Doubtful(c, t.Away...) && !m.givenUp(t, c) {
 				return LostWork.Found("cluster %s went back to %s, although %s was intact", r.Cluster, used.ID, c.ID)
 			}
 		}

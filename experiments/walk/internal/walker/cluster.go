@@ -48,6 +48,7 @@ func (a *act) remove(cluster string) error {
 	}
 	_, err := a.call(command{line: "cluster delete " + cluster, excuse: a.alone(a.ctx, cluster).inDoubt})
 	if err != nil && unexcused(err) == nil && (!a.shared || a.oneIn(2)) {
+		a.note(func(t *turn) { t.Forced = append(t.Forced, cluster) })
 		return a.run("cluster delete %s --force", cluster)
 	}
 	return err

@@ -147,6 +147,9 @@ func isDown(c *api.Cluster) bool {
 }
 
 func describe(c *api.Cluster) string {
+	if c == nil {
+		return "the cluster is deleted"
+	}
 	text := fmt.Sprintf("cluster %s is %s %s", c.GetName(), c.GetState(), c.GetReason())
 	for _, g := range slices.Concat(c.GetGuests(), c.GetLeftovers()) {
 		text += fmt.Sprintf("; %s on %s is %s %s", g.GetName(), g.GetNode(), g.GetState(), g.GetReason())

@@ -42,7 +42,9 @@ func (a *act) checkpointInBackground() error {
 }
 
 func (a *act) drain() error {
-	_, err := a.call(command{line: "checkpoints drain " + a.cluster, reports: true, excuse: a.inDoubt})
+	_, err := a.call(command{line: "checkpoints drain " + a.cluster, reports: true, excuse: func(r *refusal) bool {
+		return r.status == statusNotFound && strings.Contains(r.said, "has no transient checkpoint") || a.inDoubt(r)
+	}})
 	return err
 }
 
