@@ -44,6 +44,11 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 		wanted = asked.Tier.Draining // the schedule decides about the next one
 	}
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
+		if len(asked.Tier.Partners) > 0 && by != history.Automatic { // a label may have begun the drain before the caller
+			if done, err := t.newestStable(ctx, cluster, asked.Since); err == nil && done.GetLabel() != "" {
+				return done, nil
+			}
+		}
 		return nil, fault.New(fault.NotFound, "cluster %s has %w that is newer than its stable ones", cluster, ErrNothing)
 	}
 	end, err := t.turn(ctx, cluster, draining)

@@ -247,4 +247,5 @@ func (r *rig) keepLabelled() {
 	r.until("the drain", func() bool { return os.Remove(filepath.Join(r.Dir, "held")) == nil })
 	r.awaitEvent(history.DrainCheckpoint+history.Done, begun)
 	r.must(nil, "checkpoints", "verify", id)
+	r.drain() // scripts need not know that the label has done that
 }
