@@ -26,7 +26,7 @@ etcd: # with a single coordinator, you can use "embedded: /var/lib/fermata/etcd"
   # password_file: /etc/fermata/etcd.password # readable only by its owner; do not put the password into an endpoint's address
   leader_ttl: 10s # how long to wait before replacing a dead leader
   # compact_after: 10m # the leader compacts the history of all of etcd to this age; by default only if etcd has no other
-  #                    # keys. Its user needs the role root. Otherwise give etcd --auto-compaction-retention=1h
+  #                    # keys. Its user needs the role root. Otherwise give etcd --auto-compaction-retention=10m
 
 # writers: 32 # how many nodes may write checkpoints at the same time, for all clusters together; default: all nodes.
 #             # While a node waits for its turn, it keeps pages that its guests overwrite in memory (capture_mib in agent.yaml)
@@ -45,6 +45,8 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 #   checkpoints: 1000
 #   repository_mib: 10TiB # of checkpoints, before deduplication and compression
 #   overlay_mib: 2TiB # the sum of the quotas of all writable disks; each of them then needs a quota or a size
+#   transient: 1s # for each job: the shortest time between two transient checkpoints
+#   tier_mib: 64GiB # for each job: what its newest transient checkpoint may need in the tiers
 
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
 

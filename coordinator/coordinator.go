@@ -367,6 +367,7 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 	l.tiers = &tiers.Tiers{
 		Term: t, Store: c.store, Nodes: l.nodes, Conns: c.nodes, Rounds: drive, Archive: c.archive, History: l.history,
 		Admit: admit, Wake: func(cluster string) { l.keeper.Look(cluster) }, Clock: c.cfg.Clock, Logger: c.log,
+		Limits: c.cfg.JobLimits.Tiers,
 	}
 	l.operations = operation.New(operation.Config{
 		Tiers: l.tiers,

@@ -17,7 +17,8 @@ func (s *operatorServer) BeginAttempt(req *api.BeginAttemptRequest, stream grpc.
 
 func (s *operatorServer) EndAttempt(ctx context.Context, req *api.EndAttemptRequest) (*api.EndAttemptReply, error) {
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.EndAttemptReply, error) {
-		return &api.EndAttemptReply{}, l.jobs.EndAttempt(ctx, req.GetFinished())
+		warning, err := l.jobs.Leave(ctx, req.GetFinished())
+		return &api.EndAttemptReply{Warning: warning}, err
 	})
 }
 

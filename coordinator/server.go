@@ -146,6 +146,9 @@ func (s *operatorServer) SetSchedule(ctx context.Context, req *api.SetScheduleRe
 		return nil, err
 	}
 	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Cluster, error) {
+		if err := l.tiers.Limits.CheckSchedule(req.GetCluster(), schedule); err != nil {
+			return nil, err
+		}
 		defer l.keeper.Look(req.GetCluster())
 		return l.operations.SetSchedule(ctx, req.GetCluster(), schedule)
 	})

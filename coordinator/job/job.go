@@ -10,6 +10,7 @@
 package job
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
+	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -65,6 +67,9 @@ func (j *Jobs) BeginAttempt(ctx context.Context, req *api.BeginAttemptRequest, p
 		return nil, err
 	}
 	if s.Name, err = j.nameOf(ctx, caller, req); err != nil {
+		return nil, err
+	}
+	if err := j.Limits.Tiers.CheckSchedule(s.Name, s.Policies.Checkpoint); err != nil {
 		return nil, err
 	}
 	peer, _ := identity.PeerFromContext(ctx) // caller has checked it
@@ -162,31 +167,57 @@ func (j *Jobs) boot(ctx context.Context, c store.Cluster, s *spec.Spec, newest u
 	return j.Operations.Start(ctx, &api.StartClusterRequest{Name: c.Name}, p)
 }
 
-// EndAttempt ends the attempt of the calling job, and waits until its guests have been stopped. It may be repeated.
+// EndAttempt is Leave without its warning.
 func (j *Jobs) EndAttempt(ctx context.Context, finished bool) error {
+	_, err := j.Leave(ctx, finished)
+	return err
+}
+
+// Leave ends the attempt of the calling job, and waits until its guests have been stopped. It may be repeated.
+// It returns a warning if the newest work of an unfinished job is not in the repository.
+func (j *Jobs) Leave(ctx context.Context, finished bool) (warning string, _ error) {
 	caller, err := j.caller(ctx, nil)
 	if err != nil {
-		return err
+		return "", err
 	}
 	c, err := j.clusterOf(ctx, caller, func(holder store.Job) bool { return holder.Is(caller) })
 	if err != nil || c.Name == "" {
-		return err
+		return "", err
 	}
 	var unreadable error // the job has then seen no guests, so it cannot know that they have finished
 	if finished {
 		_, unreadable = spec.Stored(c.Name, c.Spec)
 	}
 	if err := j.release(ctx, c, finished && unreadable == nil); err != nil {
-		return err
+		return "", err
 	}
 	if unreadable != nil {
-		return fault.Wrap(fault.Corrupt, unreadable, "the checkpoints are kept")
+		return "", fault.Wrap(fault.Corrupt, unreadable, "the checkpoints are kept")
 	}
 	if err := j.awaitRest(ctx, c); err != nil {
-		return err
+		return "", err
 	}
 	j.leaveTiers(ctx, c)
-	return nil
+	return j.unsaved(ctx, c), nil
+}
+
+// unsaved says what has become of the newest transient checkpoint in c, unless a stable one has its work.
+func (j *Jobs) unsaved(ctx context.Context, c store.Cluster) string {
+	newest, exists := c.Tier.Newest()
+	if !exists {
+		return ""
+	}
+	now, err := j.Store.Outline(ctx, c.Name)
+	switch id := record.ID(c.Name, newest.Epoch); {
+	case err != nil, now.Job.Void, !now.Checkpoints.Last.Before(newest.Begun):
+		return ""
+	case len(now.Tier.All()) > 0:
+		return fmt.Sprintf("the work up to %s is still only in the tiers of the nodes, and its drain goes on: %s",
+			id, cmp.Or(now.Tier.DrainProblem, "it needs more time"))
+	default:
+		return fmt.Sprintf("%s was dropped, so the work since the last stable checkpoint is lost: %s",
+			id, cmp.Or(j.AdmitCheckpoint(ctx, c.Name), errors.New("it could not be drained")))
+	}
 }
 
 // awaitRest waits until the guests of the attempt in c have been stopped.

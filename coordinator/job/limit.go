@@ -9,6 +9,7 @@ import (
 
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/fault"
 )
 
@@ -23,6 +24,8 @@ type Limits struct {
 	RepositoryBytes uint64
 	// OverlayBytes bounds the sum of the quotas of the writable disks in the clusters that run.
 	OverlayBytes uint64
+	// Tiers apply to each job by itself, because jobs share the tiers only with those on the same nodes.
+	Tiers tiers.Limits
 }
 
 // Validate reports every problem at once.
@@ -33,6 +36,9 @@ func (l Limits) Validate() error {
 	}
 	if l.Checkpoints < 0 {
 		errs = append(errs, fault.New(fault.Invalid, "checkpoints: negative (%d)", l.Checkpoints))
+	}
+	if l.Tiers.Every < 0 {
+		errs = append(errs, fault.New(fault.Invalid, "transient: negative (%s)", l.Tiers.Every))
 	}
 	return errors.Join(errs...)
 }

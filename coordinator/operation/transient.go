@@ -77,6 +77,11 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 	if c.options.LeavesOut {
 		return nil, fault.New(fault.Unavailable, "cluster %s has lost a node, so it can take only stable checkpoints", name)
 	}
+	if err := c.Tiers.Limits.CheckRound(c.cluster, c.begun); fault.ClassOf(err) == fault.NoSpace {
+		return nil, fallThrough{err}
+	} else if err != nil {
+		return nil, err
+	}
 	partners, err := c.Tiers.Partners(ctx, c.cluster, c.infos)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,9 @@ import (
 	"fermata/protocol/api"
 )
 
+// AwaitsBase is why each cluster is unprotected for a while after its start or restart.
+const AwaitsBase = "transient checkpoints begin after the next stable one"
+
 // Tier says how the tiers protect a cluster. It returns nil if the cluster does not use them. nodes need not be all.
 func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.Time) *api.TierStatus {
 	t := c.Tier
@@ -38,7 +41,7 @@ func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.T
 		}
 	}
 	if t.Base < c.Since && len(t.Kept) == 0 {
-		out.Unprotected = "transient checkpoints begin after the next stable one"
+		out.Unprotected = AwaitsBase
 	}
 	out.Unprotected = cmp.Or(t.Unprotected, out.Unprotected)
 	return out

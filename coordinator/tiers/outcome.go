@@ -84,7 +84,7 @@ func (o *Outcome) commit(c *store.Cluster, k tier.Checkpoint, images []*api.Node
 	if now.Ledger, err = now.Commit(k); err != nil {
 		return err
 	}
-	crowded := slices.ContainsFunc(images, (*api.NodeImage).GetCrowded)
+	crowded := slices.ContainsFunc(images, (*api.NodeImage).GetCrowded) || o.Tiers.Limits.crowded(*c)
 	// The checkpoints on an older base still hold the room that the last drain has made.
 	urgent := crowded && !now.Urgent && now.Draining.Epoch == 0 && now.Kept[0].Base == k.Base
 	if urgent && o.Scheduled != nil && !slices.ContainsFunc(images, fragmented) {

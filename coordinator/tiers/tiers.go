@@ -38,6 +38,7 @@ type Tiers struct {
 	Wake    func(cluster string)                            // makes the keeper decide again
 	Clock   clockwork.Clock
 	Logger  hclog.Logger
+	Limits  Limits // optional
 
 	mu    sync.Mutex
 	turns map[post]chan struct{} // closed when the turn ends; guarded by mu

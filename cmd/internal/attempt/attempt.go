@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/remote"
+	"fermata/coordinator/status"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -127,6 +128,7 @@ type attempt struct {
 	askAgain   time.Time // for the end
 	unanswered bool      // the latest question for the end has failed
 	trouble    string    // with automatic checkpoints, as last reported to the user
+	exposed    bool      // the user has been told that the cluster is unprotected
 }
 
 // passing reports whether a call that has failed may succeed later.
@@ -342,6 +344,23 @@ func (a *attempt) note(c *api.Cluster) {
 		a.Notice("%s", s.GetReason())
 	}
 	a.trouble = s.GetReason()
+	a.noteProtection(c)
+}
+
+// noteProtection tells the user when the transient checkpoints that the job has asked for cease, and when they go on.
+func (a *attempt) noteProtection(c *api.Cluster) {
+	why := c.GetTier().GetUnprotected()
+	if why == status.AwaitsBase || c.GetState() != api.ClusterState_CLUSTER_STATE_RUNNING || a.exposed == (why != "") {
+		return
+	}
+	switch a.exposed = why != ""; {
+	case !a.exposed:
+		a.Notice("the job is no longer unprotected")
+	case c.GetSchedule().GetIntervalMs() == 0:
+		a.Notice("the job is unprotected, and has no schedule for stable checkpoints either: %s", why)
+	default:
+		a.Notice("the job is unprotected between its stable checkpoints: %s", why)
+	}
 }
 
 // look notes the present state of the cluster, if a coordinator answers at once.
@@ -438,7 +457,10 @@ func (a *attempt) leave(ctx context.Context, finished bool) {
 	var last error
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		last = a.call(ctx, func(c Conn) error {
-			_, err := c.EndAttempt(ctx, &api.EndAttemptRequest{Finished: finished})
+			reply, err := c.EndAttempt(ctx, &api.EndAttemptRequest{Finished: finished})
+			if reply.GetWarning() != "" {
+				a.Notice("%s", reply.GetWarning())
+			}
 			return err
 		})
 		return last == nil || !passing(last) || !finished, nil

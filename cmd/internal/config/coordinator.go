@@ -56,6 +56,9 @@ type Coordinator struct {
 		Checkpoints   int   `yaml:"checkpoints"`
 		RepositoryMiB int64 `yaml:"repository_mib"`
 		OverlayMiB    int64 `yaml:"overlay_mib"`
+
+		Transient time.Duration `yaml:"transient"`
+		TierMiB   int64         `yaml:"tier_mib"`
 	} `yaml:"job_limits"`
 
 	NodeLeaseTTL time.Duration `yaml:"node_lease_ttl"`

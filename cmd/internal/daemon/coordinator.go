@@ -21,6 +21,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/job"
 	"fermata/coordinator/site"
+	"fermata/coordinator/tiers"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/protocol/fault"
@@ -61,12 +62,13 @@ func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Co
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 	}
 	limits := f.JobLimits
-	if limits.RepositoryMiB < 0 || limits.OverlayMiB < 0 {
-		return cfg, fault.New(fault.Invalid, "job_limits: repository_mib and overlay_mib must not be negative")
+	if limits.RepositoryMiB < 0 || limits.OverlayMiB < 0 || limits.TierMiB < 0 {
+		return cfg, fault.New(fault.Invalid, "job_limits: tier_mib, repository_mib and overlay_mib must not be negative")
 	}
 	cfg.JobLimits = job.Limits{
 		Clusters: limits.Clusters, Checkpoints: limits.Checkpoints,
 		RepositoryBytes: uint64(limits.RepositoryMiB) << 20, OverlayBytes: uint64(limits.OverlayMiB) << 20,
+		Tiers: tiers.Limits{Every: limits.Transient, Bytes: uint64(limits.TierMiB) << 20},
 	}
 	cfg.Verify.Every, cfg.FenceCommand = f.Verify.Every, site.Command(f.Fence)
 	if part := f.Verify.Part; part != "" {
