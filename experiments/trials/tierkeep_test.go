@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"crypto/rand"
 	"errors"
 	"os"
 	"path/filepath"
@@ -36,6 +37,7 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("etcd restored", (*rig).restoreEtcd)
 	r.part("start", (*rig).startAfterFailedDrain)
 	r.part("delete", (*rig).deleteUndrained)
+	r.part("base image", (*rig).drainReferencesOnPartner)
 }
 
 // eventTexts returns the texts of all events of a kind.
@@ -248,4 +250,30 @@ func (r *rig) keepLabelled() {
 	r.awaitEvent(history.DrainCheckpoint+history.Done, begun)
 	r.must(nil, "checkpoints", "verify", id)
 	r.drain() // scripts need not know that the label has done that
+}
+
+// drainReferencesOnPartner has a node drain memory that refers to a base image which it has never opened.
+func (r *rig) drainReferencesOnPartner() {
+	spec, disk := r.haltedSpec("[{name: g1, node: n1}]", ""), make([]byte, 1<<20)
+	copy(disk, []byte{ // reads the second and third page of the disk to 0x10000 with int 13h, and halts
+		0xb8, 0x00, 0x10, 0x8e, 0xc0, 0x31, 0xdb, 0xb8, 0x10, 0x02, 0xb9, 0x09, 0x00, 0x30, 0xf6, 0xcd, 0x13, 0xfa, 0xf4,
+	})
+	disk[510], disk[511] = 0x55, 0xaa
+	_, _ = rand.Read(disk[4<<10 : 12<<10]) // never fails
+	image := r.writeForAll("boot.raw", disk)
+	r.must(nil, "cluster", "create", "-f", spec)
+	r.must(nil, "cluster", "start", r.cluster)
+	r.until("the guest to read its disk", func() bool {
+		k, err := r.Checkpoint(r.Context(), &api.CheckpointRequest{Cluster: r.cluster, Full: true})
+		r.check(err)
+		return k.GetGuests()[0].GetMemoryOnDiskBytes() >= 8<<10
+	})
+	id := r.transient()
+	r.blockTiers("n1")
+	r.check(os.Remove(image))
+	r.refused(fault.Mismatch, []string{"boot.raw"}, "checkpoints", "drain", r.cluster)
+	begun := time.Now()
+	r.writeForAll("boot.raw", disk)
+	r.awaitEvent(history.DrainCheckpoint+history.Done, begun)
+	r.must(nil, "checkpoints", "verify", id)
 }
