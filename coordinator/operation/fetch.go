@@ -109,7 +109,8 @@ func (r *restart) rehearseFetch(ctx context.Context, k tier.Checkpoint) (*source
 		return nil, err
 	}
 	if src.From, src.Base, src.taken = r.own(k.Epoch), k.Base, k.Begun; !verified {
-		src.Notes = append(src.Notes, fmt.Sprintf("only the base of %s was read: newer checkpoints have replaced it", src.From))
+		src.Notes = append(src.Notes,
+			fmt.Sprintf("only the base of %s was read: newer checkpoints have replaced it", src.From))
 	}
 	return src, nil
 }

@@ -106,6 +106,9 @@ func (r *Runner) releaseStable(ctx context.Context, cluster string, epoch uint64
 
 // stillNeeded implements archive.Needed.
 func (r *Runner) stillNeeded(ctx context.Context, cluster string, epoch uint64) bool {
-	c, _ := r.Store.Outline(ctx, cluster) // if the store does not answer, the holds are in doubt, too
+	c, err := r.Store.Outline(ctx, cluster)
+	if err != nil && !errors.Is(err, store.ErrNotFound) {
+		return true
+	}
 	return c.Tier.Draining.Epoch == epoch || c.Trickle.Epoch == epoch || r.leader.Holds().Needed(ctx, cluster, epoch)
 }

@@ -33,6 +33,7 @@ type search struct {
 	transient map[uint64]tier.Checkpoint // the candidates that are not in the repository
 
 	left     []uint64         // epochs still to try, in order
+	again    uint64           // the transient checkpoint that has had its second try
 	suspects []manifest.Round // all that were found damaged
 	skipped  []string         // newer checkpoints found damaged, each with the reason
 	damage   error            // error of the last of them
@@ -92,6 +93,11 @@ func (s *search) next(ctx context.Context, try func(manifest.Round) error) error
 func (s *search) skip(ctx context.Context, c manifest.Round, err error) bool {
 	if fault.ClassOf(err) != fault.Corrupt {
 		return false
+	}
+	if _, transient := s.transient[c.Epoch]; transient && s.again != c.Epoch && !errors.Is(err, tiers.ErrGone) {
+		// A node may have lost its copy after it had fetched it. The next fetch tells whether others have one.
+		s.again, s.left = c.Epoch, slices.Insert(s.left, 0, c.Epoch)
+		return ctx.Err() == nil
 	}
 	finding := fmt.Sprintf("%s: %s", c, text.OneLine(err))
 	if _, transient := s.transient[c.Epoch]; !transient {

@@ -40,7 +40,8 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 		return nil, err
 	}
 	wanted, _ := asked.Tier.Newest()
-	if by == history.Automatic && asked.State == api.ClusterState_CLUSTER_STATE_RUNNING && asked.Tier.Draining.Epoch != 0 {
+	runs := asked.State == api.ClusterState_CLUSTER_STATE_RUNNING
+	if by == history.Automatic && runs && asked.Tier.Draining.Epoch != 0 {
 		wanted = asked.Tier.Draining // the schedule decides about the next one
 	}
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {

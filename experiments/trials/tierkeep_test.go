@@ -30,6 +30,7 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("dry run", (*rig).rehearseBesideRounds)
 	r.part("unusable tier", (*rig).avoidUnusableTier)
 	r.part("holders cannot read", (*rig).awaitHolders)
+	r.part("copy lost after its fetch", (*rig).fetchAgain)
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
 	r.part("label", (*rig).keepLabelled)
@@ -112,6 +113,19 @@ func (r *rig) awaitHolders() {
 		restore()
 	}
 	r.rollBackTo(id, "--on", "g1=n1")
+}
+
+func (r *rig) fetchAgain() {
+	r.direct()
+	id, begun := r.transient(), time.Now()
+	release, result := r.holdAt(failpoint.CoordinatorAfterCheck, "n1", "rollback", "--eager", "--on", "g1=n1")
+	r.check(os.RemoveAll(r.TierDir("n1")))
+	release()
+	_, err := result()
+	r.check(err)
+	if from := r.awaitEvent(history.Restart+history.Done, begun).Operation.CheckpointID; from != id {
+		r.Errorf("restarted from %s, but the partner has %s", from, id)
+	}
 }
 
 func (r *rig) pruneAfterDrain() {

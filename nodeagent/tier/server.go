@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
 
 // tierServer serves coordinators.
@@ -60,7 +62,11 @@ func (srv tierServer) StageParts(req *api.StagePartsRequest, stream updates) err
 // DrainPart implements api.TierServer.
 func (srv tierServer) DrainPart(req *api.DrainPartRequest, stream updates) error {
 	return reporting(stream, func(meter *storage.Meter) (*api.NodeImage, error) {
-		return srv.s.drain(stream.Context(), req, meter)
+		image, err := srv.s.drain(stream.Context(), req, meter)
+		if fault.ClassOf(err) == fault.Corrupt { // a reader misses the packs of a directory that has just gone away
+			err = cmp.Or(srv.s.reachable(), err)
+		}
+		return image, err
 	})
 }
 
