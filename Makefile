@@ -103,6 +103,11 @@ test: setup build ## set up the machine, then run every test; none may be skippe
 	exit $$status
 	$(say-kvm)
 
+.PHONY: test-long
+test-long: export CGO_ENABLED := 0
+test-long: setup ## take 3,000 random steps with faults on real guests
+	$(GO) run ./experiments/walk -seeds 30 -steps 100 -parallel 3 -keep-going
+
 .PHONY: compat
 compat: setup ## check interfaces, stored data and a rolling upgrade against the last release
 	$(TEST) ./experiments/compat

@@ -47,42 +47,6 @@ func (r *rig) exchanging(budget time.Duration) {
 	}
 }
 
-// TestBranch_IsApartFromItsOriginal runs a cluster and its branch on the same nodes, with the same addresses. A frame
-// that reached the other cluster would count as doubled there, and a shared disk would have wrong records.
-func TestBranch_IsApartFromItsOriginal(t *testing.T) {
-	r := newRig(t, 2)
-	r.app = recordingDisk()
-	r.app.Count, r.app.Work = 2, guests.RunDirty|guests.RunCanary
-	r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 200, Length: time.Hour, Every: 200 * time.Millisecond}
-	r.addDisks(baseRecords)
-	r.start()
-	r.must(nil, "cluster", "create", "-f", r.spec(nil))
-	r.must(nil, "cluster", "start", r.cluster)
-	r.exchanging(bootBudget)
-	from := r.checkpoint("--mode", "live").ID
-
-	branch := *r
-	branch.cluster = "twig"
-	r.must(nil, "branch", from, "--as", branch.cluster, "--on", "g1=n1,g2=n2")
-	branch.exchanging(stepBudget)
-	r.exchanging(stepBudget)
-
-	branch.checkpoint("--mode", "live", "--audit")
-	r.must(nil, "checkpoints", "delete", from)
-	r.must(nil, "rollback", branch.cluster)
-	branch.exchanging(stepBudget)
-
-	r.must(nil, "cluster", "stop", branch.cluster)
-	r.must(nil, "cluster", "delete", branch.cluster)
-	r.exchanging(stepBudget)
-	r.check(filepath.WalkDir(filepath.Join(r.Dir, "nodes"), func(path string, _ os.DirEntry, _ error) error {
-		if found, _ := filepath.Match("*twig*", filepath.Base(path)); found {
-			t.Errorf("the branch has left %s", path)
-		}
-		return nil // files of running guests may vanish
-	}))
-}
-
 // TestBranch_SharesMemoryWithItsSibling starts two branches of one checkpoint on the same nodes. Their guests check
 // every page that they write, so they would notice a write of the other.
 func TestBranch_SharesMemoryWithItsSibling(t *testing.T) {

@@ -15,7 +15,7 @@
 //   - Outside: Does a receiver outside get each datagram once with hold-until-durable, and some twice with
 //     allow?
 //   - Unrecorded: Do guests on bridges get a barrier, and no frame twice?
-//   - Branch: Does a frame or a write of a branch ever reach its original?
+//   - Branch: Do branches share their memory, and never see each other's writes?
 //   - Clock: Do clocks continue after a rollback, unless --step-clock is given?
 //   - Adoption: Can guests of a script or of libvirt be adopted, released and restored without noticing?
 //   - DiskOracle -disk-cuts 200: Do memory and disks equal a copy made during the pause, on ext4, xfs and

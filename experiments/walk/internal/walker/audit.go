@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/experiments/walk/internal/model"
@@ -92,7 +93,8 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			if pids := h.Processes(rig.QEMU, rig.Gateway, rig.Sentry); len(pids) > 0 {
 				return fmt.Errorf("%s still has %d processes of guests", h.Name, len(pids))
 			}
-			if files := append(h.Files(rig.Memory), h.Files(rig.Tier)...); len(files) > 0 {
+			ofBranches := slices.DeleteFunc(h.Files(rig.State), func(f string) bool { return !strings.Contains(f, branchPrefix) })
+			if files := slices.Concat(h.Files(rig.Memory), h.Files(rig.Tier), ofBranches); len(files) > 0 {
 				return fmt.Errorf("%s still has %v", h.Name, files)
 			}
 			if files := h.OpenFiles(); len(files) > openFiles[i]+spareFiles {

@@ -67,7 +67,7 @@ func (a *act) branch() error {
 			}
 		}
 	}
-	name := a.newName("b")
+	name := a.newName(branchPrefix)
 	line := fmt.Sprintf("branch %s --as %s %s%s", source, name, a.loading(), a.pick("", a.placement()))
 	if a.oneIn(4) {
 		return a.restoreBy(line+" --count 2", source, name+"-1", name+"-2")

@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	original = "w" // the cluster that is no branch
-	diskMiB  = 3   // more than one leaf of an image
+	original     = "w" // the cluster that is no branch
+	branchPrefix = "twig"
+	diskMiB      = 3 // more than one leaf of an image
 )
 
 // setUp starts the rig and the original cluster.
