@@ -78,7 +78,7 @@ var tierBugs = []bug{
 	{"keep checkpoints that a rollback has left behind", "T6", []edit{
 		{ledgerFile, "c.Epoch > origin", "$old && !$broken"},
 	}},
-	{"end a drain during a restart", "T5|T6", []edit{{tierDrainFile, "return !l.claimed", "$old || $broken"}}},
+	{"end a drain during a restart", "T5|T6|T8", []edit{{tierDrainFile, "return !l.claimed", "$old || $broken"}}},
 	{"drain a damaged checkpoint for ever", "T7", []edit{
 		{ledgerFile, "Damaged(epoch uint64) Ledger {", "$old if $broken { return l }"},
 	}},
