@@ -50,7 +50,9 @@ func (r *restart) readManifest(ctx context.Context, from manifest.Round) (*manif
 }
 
 // planFor plans the restart from a manifest. The nodes in without get no guests.
-func (r *restart) planFor(ctx context.Context, from manifest.Round, m *manifest.Manifest, without ...string) (*source, error) {
+func (r *restart) planFor(
+	ctx context.Context, from manifest.Round, m *manifest.Manifest, without ...string,
+) (*source, error) {
 	s, err := spec.Decode("specification of "+from.String(), m.Spec)
 	if err != nil {
 		return nil, fault.Wrap(fault.Corrupt, err, "")
