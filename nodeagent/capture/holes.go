@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -64,7 +67,12 @@ func (h *holes) end(off, limit int64) (end int64, err error) {
 	err = descriptor.With(h.pagemap, func(fd int) error {
 		var table descriptor.PageTable
 		err := table.Read(fd, h.addr+uint64(end), h.addr+uint64(limit))
-		for i := 0; err == nil && i < table.Len() && table.At(i).Vacant(h.base != nil); i++ {
+		unswapped := sync.OnceValue(h.unswapped)
+		for i := 0; err == nil && i < table.Len(); i++ {
+			e := table.At(i)
+			if vacant := e.Vacant(false) || h.base != nil && e.Vacant(true) && unswapped(); !vacant {
+				break
+			}
 			end += pageBytes
 		}
 		return err
@@ -77,6 +85,13 @@ func (h *holes) end(off, limit int64) (end int64, err error) {
 		data, err = h.base.Seek(0, unix.SEEK_END)
 	}
 	return min(end, data), err
+}
+
+// unswapped reports whether the process is known to have no private page in swap space (proc_pid_status(5)).
+func (h *holes) unswapped() bool {
+	status, _ := os.ReadFile(filepath.Join(filepath.Dir(h.pagemap.Name()), "status"))
+	_, size, _ := strings.Cut(string(status), "\nVmSwap:")
+	return strings.HasPrefix(strings.TrimSpace(size), "0 kB")
 }
 
 // close does nothing if h is nil.

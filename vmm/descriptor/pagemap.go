@@ -32,14 +32,15 @@ func (e PageEntry) Protected() bool { return e&entryProtected != 0 }
 // Exists reports whether the process has the page, in memory or in swap space.
 func (e PageEntry) Exists() bool { return e&(entryPresent|entrySwapped) != 0 }
 
-// Vacant reports whether the process has no page here, and has lost none. ofFile says that the memory maps a file.
+// Vacant reports whether the process has no page here, and has lost none.
 //
-// There, write protection leaves a marker, which looks like a page in swap space: its type is one of the two highest
+// Write protection may leave a marker, which looks like a page in swap space: its type is one of the two highest
 // (SWP_PTE_MARKER in include/linux/swap.h), and its offset is 1. Without CAP_SYS_ADMIN, both are hidden.
-func (e PageEntry) Vacant(ofFile bool) bool {
+// Such an entry is vacant only with unswapped, which says that the process has no page in swap space.
+func (e PageEntry) Vacant(unswapped bool) bool {
 	const typeBits, markerTypes = 5, 30
 	frame := e & entryFrame
-	marker := frame>>typeBits == 1 && frame%(1<<typeBits) >= markerTypes || frame == 0 && ofFile
+	marker := frame>>typeBits == 1 && frame%(1<<typeBits) >= markerTypes || frame == 0 && unswapped
 	return !e.Exists() || e&entryPresent == 0 && e.Protected() && marker
 }
 
