@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"context"
 	"testing"
 
 	"fermata/nodeagent"
@@ -35,4 +36,17 @@ func TestSharedMemory_CountsAndMustFit(t *testing.T) {
 			t.Errorf("branch %s: %v, and %d bytes free; want %s and %d", b.name, load, info.MemoryFreeBytes, b.way, b.free)
 		}
 	}
+}
+
+func TestRollback_KeepsItsMemoryOnAnOverdrawnNode(t *testing.T) {
+	mustrun.Need(t, mustrun.UFFD)
+	const size = 16 << 20
+	n := newRig(t).startWith("n1", func(c *nodeagent.Config) { c.DestroyOn = nil })
+	spec := programSpec(t, size)
+	n.create(spec, nil)
+	n.rig.stop(n.name)
+	n.cfg.MemoryBytes, n.cfg.DestroyOn = size/2, context.Canceled
+	n.rig.start(n.name)
+	n.restoreAs(api.WayInPlace, spec, n.checkpoint(live()))
+	n.awaitSteps()
 }

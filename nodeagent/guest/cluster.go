@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/round"
 	"fermata/protocol/timeline"
@@ -26,12 +25,12 @@ type Cluster struct {
 	Call timeline.Latest // span of the coordinator's latest call in a round
 
 	journal *journal.Journal    // immutable
-	memory  *ram.Account        // immutable
 	turn    *semaphore.Weighted // of weight 1; serialises create, release and destroy, see TakeTurn
 
 	mu     sync.Mutex
 	rec    journal.Cluster   // the cluster's record in the journal; guarded by mu
 	guests map[string]*Guest // by name; guarded by mu
+	memory share             // guarded by mu, except for its account
 	state  clusterState      // only apply changes it; guarded by mu
 	rounds Rounds            // the member of a created or active cluster; guarded by mu
 }
@@ -55,7 +54,7 @@ type Rounds interface {
 func (h *Host) newCluster(rec journal.Cluster) *Cluster {
 	return &Cluster{
 		Name: rec.Name, journal: h.Journal, turn: semaphore.NewWeighted(1), rec: rec,
-		guests: map[string]*Guest{}, state: idle, memory: h.Memory,
+		guests: map[string]*Guest{}, state: idle, memory: share{account: h.Memory},
 	}
 }
 
@@ -160,17 +159,6 @@ func (c *Cluster) Forget(g *Guest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.move(g, unlisted)
-}
-
-// Memory returns the memory of all guests, complete or not, in bytes.
-func (c *Cluster) Memory() int64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var n int64
-	for _, g := range c.guests {
-		n += int64(g.Spec.MemoryBytes)
-	}
-	return n
 }
 
 // Running reports whether this agent has started or resumed all guests.

@@ -61,7 +61,7 @@ func (c *Cluster) move(g *Guest, to guestState) {
 		c.guests[g.Spec.Name] = g
 		more += int64(g.Spec.MemoryBytes)
 	}
-	c.memory.AddGuest(more)
+	c.memory.set(c.memory.guests+more, c.memory.kept)
 }
 
 // isComplete reports whether the guest has a Machine that everybody may use.

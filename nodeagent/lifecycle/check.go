@@ -124,6 +124,9 @@ func withLifeSigns(report func(*api.CheckGuestsUpdate) error) (serial func(*api.
 func (k *Keeper) checkRoom(req *api.CreateGuestsRequest) error {
 	free := k.Host.MemoryFree()
 	if c := k.Host.Cluster(req.Cluster); c != nil {
+		if req.InPlace { // see guest.Cluster.KeepMemory
+			free = max(free, 0)
+		}
 		free += c.Memory()
 	}
 	left := uint64(max(free, 0))

@@ -78,6 +78,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		}
 	}()
 	if req.InPlace && c.Record().Epoch < req.Epoch {
+		defer c.KeepMemory()()
 		if earliers, err = k.retire(ctx, c, req, source); err != nil {
 			return err
 		}
@@ -191,7 +192,7 @@ func createdUpdate(g *guest.Guest) *api.CreateGuestsUpdate {
 func (k *Keeper) reserve(c *guest.Cluster, req *api.CreateGuestsRequest, missing []int) ([]*builder, error) {
 	k.room.Lock()
 	defer k.room.Unlock()
-	free := uint64(max(k.Host.MemoryFree(), 0))
+	free := c.MemoryFree()
 	var need uint64
 	builders := make([]*builder, 0, len(missing))
 	for _, i := range missing {

@@ -138,6 +138,7 @@ func (k *Keeper) shareBase(block *pager.Block, memDir string, i int) error {
 	if err := os.Truncate(block.Base, block.Image.Size); err != nil {
 		return err
 	}
+	k.Host.Memory.CountShared()
 	return block.Begin()
 }
 

@@ -27,7 +27,7 @@ type Account struct {
 	tierUsed func() int64 // immutable
 
 	guests   atomic.Int64
-	shared   atomic.Int64 // as Free has last found it; changed under counting
+	shared   atomic.Int64 // as CountShared has last found it; changed under counting
 	counting sync.Mutex
 }
 
@@ -60,6 +60,12 @@ func (a *Account) Free() int64 {
 			limit = min(limit, size-used)
 		}
 	}
+	a.CountShared()
+	return limit - a.guests.Load() - a.shared.Load()
+}
+
+// CountShared looks for shared files. Call it after creating one, so that the tier leaves room for it at once.
+func (a *Account) CountShared() {
 	a.counting.Lock()
 	defer a.counting.Unlock()
 	// In full, because a branch that touches a hole fills it, and one that writes a page has it a second time.
@@ -73,7 +79,6 @@ func (a *Account) Free() int64 {
 		shared = max(shared, a.shared.Load())
 	}
 	a.shared.Store(shared)
-	return limit - a.guests.Load() - shared
 }
 
 // TierRoom returns how large the tier may become without taking room that is promised to guests. It takes no lock.
