@@ -170,14 +170,15 @@ func (k *Keeper) checkInPlace(
 func (k *Keeper) retire(
 	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest, source rewind.Source,
 ) ([]earlier, error) {
-	if ended := c.EndRounds(ctx); ended != nil {
-		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)
-	}
 	var names []string
 	for _, spec := range req.Guests {
 		names = append(names, spec.Name)
 	}
-	all := k.surveyAll(ctx, c, req, source, k.Faults.End(ctx, c, names))
+	spoilt := k.Faults.End(ctx, c, names) // first, because a round may wait for them
+	if ended := c.EndRounds(ctx); ended != nil {
+		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)
+	}
+	all := k.surveyAll(ctx, c, req, source, spoilt)
 	var group errgroup.Group
 	for i, e := range all {
 		if e.kept == nil {

@@ -68,6 +68,9 @@ func New(cfg Config) *Keeper {
 func (k *Keeper) Leave(ctx context.Context, c *guest.Cluster, destroy bool) error {
 	err := c.EndRounds(ctx) // before the turn, whose present holder may take long
 	if turnErr := c.TakeTurn(ctx); turnErr != nil {
+		for _, g := range c.Guests() {
+			err = errors.Join(err, g.Pages().Close())
+		}
 		return errors.Join(err, turnErr) // the next agent finds what that holder created in the journal
 	}
 	defer c.EndTurn()

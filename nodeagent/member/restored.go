@@ -19,6 +19,7 @@ type Restored struct {
 	guest   string
 	pages   *pages.Guest
 	tracker *capture.Tracker
+	view    *pages.View // set during Inspect
 }
 
 // TrackRestored begins to track a guest whose memory has just been restored. Nothing may have written to it since, so
@@ -31,7 +32,7 @@ func (n *Node) TrackRestored(ctx context.Context, g *guest.Guest) (*Restored, er
 	if err := g.Pages().Track(ctx, t); err != nil {
 		return nil, err
 	}
-	return &Restored{g.Spec.Name, g.Pages(), t.Tracker}, nil
+	return &Restored{g.Spec.Name, g.Pages(), t.Tracker, nil}, nil
 }
 
 // Tracker returns the tracker of the guest's memory.
@@ -44,21 +45,44 @@ func (r *Restored) SetOrigin(kind, name string, o Origin) {
 
 // Origin returns what a block of memory, or the data of a disk, was equal to before the writes that are known.
 func (r *Restored) Origin(kind, name string) (o Origin, known bool) {
-	_, origins, _ := r.pages.Peek(context.Background()) // none is known then
-	o, known = origins[pages.Object{Kind: kind, Name: name}]
-	return o, known
+	err := r.inspect(func(v pages.View) (err error) {
+		o, err = v.Origin(pages.Object{Kind: kind, Name: name})
+		return err
+	})
+	return o, err == nil
+}
+
+// Know serves rewind.Know.
+func (r *Restored) Know(disks []string) (k pages.Known, err error) {
+	err = r.inspect(func(v pages.View) (err error) {
+		k, err = v.Know(disks)
+		return err
+	})
+	return k, err
+}
+
+func (r *Restored) inspect(look func(pages.View) error) error {
+	if r.view != nil {
+		return look(*r.view)
+	}
+	return r.pages.Inspect(context.Background(), look)
 }
 
 // Close ends the tracking. A later round begins it again.
 func (r *Restored) Close() error { return r.pages.Untrack(context.Background()) }
 
-// Inspect calls look with the tracking of each guest of a cluster that has one. During a long round, it finds nothing.
+// Inspect calls look with the tracking of each guest of a cluster that has one, while its rounds wait. look must not
+// block, and must not change its argument. During a long round, Inspect finds nothing.
 func (n *Node) Inspect(ctx context.Context, c *guest.Cluster, look func(guest string, r *Restored)) {
 	for _, g := range c.Guests() {
-		found, _, _ := g.Pages().Peek(ctx) // there is none after an error
-		if t, ok := found.(*tracking.Memory); ok {
-			look(g.Spec.Name, &Restored{g.Spec.Name, g.Pages(), t.Tracker})
-		}
+		_ = g.Pages().Inspect(ctx, func(v pages.View) error {
+			if t, ok := v.Tracker().(*tracking.Memory); ok {
+				r := &Restored{g.Spec.Name, g.Pages(), t.Tracker, &v}
+				look(r.guest, r)
+				r.view = nil
+			}
+			return nil
+		})
 	}
 }
 

@@ -25,18 +25,21 @@ import (
 // Known is what a node knows about a guest's memory and disks.
 type Known = pages.Known
 
-// Know is Learn without a context. The tracking is the guest's own.
-func Know(g *guest.Guest, _ *member.Restored) (Known, error) { return Learn(context.Background(), g) }
+// Know is Learn for a guest that member.Node has lent.
+func Know(g *guest.Guest, tracked *member.Restored) (Known, error) { return tracked.Know(writable(g)) }
 
 // Learn returns what is known about a guest, or why it cannot be put back in place.
 func Learn(ctx context.Context, g *guest.Guest) (Known, error) {
-	var disks []string
+	return g.Pages().Know(ctx, writable(g))
+}
+
+func writable(g *guest.Guest) (disks []string) {
 	for _, d := range g.Spec.Disks {
 		if !d.ReadOnly {
 			disks = append(disks, d.Name)
 		}
 	}
-	return g.Pages().Know(ctx, disks)
+	return disks
 }
 
 // Source is the checkpoint to which a guest returns.

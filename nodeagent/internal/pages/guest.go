@@ -161,17 +161,3 @@ func (g *Guest) Restored(ctx context.Context, at Object, o Origin) error {
 		return nil
 	})
 }
-
-// Peek returns the guest's Tracker, or nil, and the origins of what is captured live.
-func (g *Guest) Peek(ctx context.Context) (t Tracker, origins map[Object]Origin, err error) {
-	err = g.betweenRounds(ctx, func() error {
-		t, origins = g.tracker, map[Object]Origin{}
-		for k, b := range g.bases {
-			if k.way == Live {
-				origins[k.Object] = b.withLeaves()
-			}
-		}
-		return nil
-	})
-	return t, origins, err
-}

@@ -18,39 +18,58 @@ type Known struct {
 	version uint64
 }
 
-// Know returns what is known about all memory and some disks, or why they cannot be put back in place. It changes
-// nothing.
-func (g *Guest) Know(ctx context.Context, disks []string) (Known, error) {
-	k := Known{Origins: map[Object]Origin{}, Written: map[string]extent.Set{}, guest: g}
-	note := func(at key) error {
-		switch b := g.bases[at]; {
-		case b != nil:
-			k.Origins[at.Object] = b.withLeaves()
-			return nil
-		case g.missing == diverged:
-			return errors.New(string(diverged))
-		}
-		return fmt.Errorf("%s %s has had no live checkpoint since its agent started", at.Kind, at.Name)
+// View is a Guest whose turn the caller has, only for reading.
+type View struct{ guest *Guest }
+
+// Inspect calls look while rounds wait. The View is valid until look returns.
+func (g *Guest) Inspect(ctx context.Context, look func(View) error) error {
+	return g.betweenRounds(ctx, func() error { return look(View{g}) })
+}
+
+// Tracker returns the guest's Tracker, or nil.
+func (v View) Tracker() Tracker { return v.guest.tracker }
+
+// Origin returns what an object that is captured live was equal to before its tracked writes.
+func (v View) Origin(at Object) (Origin, error) {
+	switch b := v.guest.bases[key{Live, at}]; {
+	case b != nil:
+		return b.withLeaves(), nil
+	case v.guest.missing == diverged:
+		return Origin{}, errors.New(string(diverged))
 	}
-	err := g.betweenRounds(ctx, func() (err error) {
-		if g.tracker == nil {
-			return errors.New("its writes are not tracked; take live checkpoints")
+	return Origin{}, fmt.Errorf("%s %s has had no live checkpoint since its agent started", at.Kind, at.Name)
+}
+
+// Know returns what is known about all memory and some disks, or why they cannot be put back in place.
+func (v View) Know(disks []string) (_ Known, err error) {
+	g := v.guest
+	if g.tracker == nil {
+		return Known{}, errors.New("its writes are not tracked; take live checkpoints")
+	}
+	k := Known{Origins: map[Object]Origin{}, Written: map[string]extent.Set{}, guest: g, version: g.version}
+	for _, block := range g.tracker.Blocks() {
+		at := Object{storage.KindMemory, block}
+		if k.Origins[at], err = v.Origin(at); err != nil {
+			return Known{}, err
 		}
-		k.version = g.version
-		for _, block := range g.tracker.Blocks() {
-			if err := note(memoryKey(block)); err != nil {
-				return err
-			}
-			if k.Written[block], err = g.tracker.Written(block); err != nil {
-				return fmt.Errorf("the writes to its memory are not known: %w", err)
-			}
+		if k.Written[block], err = g.tracker.Written(block); err != nil {
+			return Known{}, fmt.Errorf("the writes to its memory are not known: %w", err)
 		}
-		for _, disk := range disks {
-			if err := note(key{Live, Object{storage.KindDiskData, disk}}); err != nil {
-				return err
-			}
+	}
+	for _, disk := range disks {
+		at := Object{storage.KindDiskData, disk}
+		if k.Origins[at], err = v.Origin(at); err != nil {
+			return Known{}, err
 		}
-		return nil
+	}
+	return k, nil
+}
+
+// Know is View.Know.
+func (g *Guest) Know(ctx context.Context, disks []string) (k Known, err error) {
+	err = g.Inspect(ctx, func(v View) (err error) {
+		k, err = v.Know(disks)
+		return err
 	})
 	return k, err
 }

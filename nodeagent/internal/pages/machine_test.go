@@ -46,6 +46,7 @@ type block struct {
 	touched    [leaves]int // the first cut after the last write
 	cuts, base int
 	included   marks
+	broken     bool // its cuts are not whole
 }
 
 func (b *block) write(leaf int, value uint64) { b.content[leaf], b.touched[leaf] = value, b.cuts+1 }
@@ -81,6 +82,15 @@ func (b *block) cut(full bool) *cut {
 }
 
 func (c *cut) Keep() { c.of.base = c.number }
+
+var errBroken = errors.New("the cut was abandoned")
+
+func (c *cut) Whole(context.Context) error {
+	if c.of.broken {
+		return errBroken
+	}
+	return nil
+}
 
 type source struct{ *cut }
 

@@ -3,6 +3,7 @@ package pages
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"maps"
 	"slices"
 	"testing"
@@ -140,10 +141,11 @@ func (w *world) store(o round.Options) (k *checkpoint, err error) {
 		var src repository.Source = source{c}
 		if o.Mode == round.ModeStop {
 			way, src = Copied, repository.SectionOf(src, 0, size, src.Data())
-		} else {
-			w.check(d.Seal(ctx, c))
 		}
 		image, err := d.Put(ctx, way, capture.Object{Kind: b.Kind, Name: b.Name, Source: src}, repository.PutOptions{})
+		if err == nil && way == Live {
+			err = d.Seal(ctx, c)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -180,16 +182,21 @@ func (w *world) checkpoint(o round.Options) *checkpoint {
 	return k
 }
 
-// abort stores a round that is not committed. That must change nothing.
+// abort lets one round fail halfway, and stores another whose outcome never arrives. Neither may change anything.
 func (w *world) abort(o round.Options) {
 	m := w.machine
 	state := func() [3]marks {
 		return [...]marks{m.blocks[0].written(), m.blocks[1].written(), m.blocks[2].written()}
 	}
 	bases, written, stable := maps.Clone(w.guest.bases), state(), w.chain.stable
+	m.blocks[2].broken = true
+	if _, err := w.store(o); !errors.Is(err, errBroken) {
+		w.failf("a round that cannot read the disk: %v", err)
+	}
+	w.chain.Abort()
+	m.blocks[2].broken = false
 	_, err := w.store(o)
 	w.check(err)
-	w.chain.Abort()
 	if w.inPlace && (!maps.Equal(bases, w.guest.bases) || written != state()) || stable != w.chain.stable {
 		w.failf("an aborted round has changed what is known")
 	}
