@@ -42,6 +42,7 @@ type Move struct {
 	Step   string
 	Beside []string
 	Seed   uint64 // for all choices within the move
+	Sequel bool   // it works on the cluster of the move before
 }
 
 func (m Move) String() string { return strings.Join(append([]string{m.Step}, m.Beside...), " + ") }
@@ -79,7 +80,7 @@ func (c *Chooser) Next() Move {
 	if c.suspect && c.rand.IntN(3) > 0 {
 		c.suspect = false
 		if step, ok := c.draw(func(o Option) int { return when(o.Reveals, 1) }); ok {
-			return Move{Step: step.Name, Seed: c.rand.Uint64()}
+			return Move{Step: step.Name, Seed: c.rand.Uint64(), Sequel: true}
 		}
 	}
 	step, _ := c.draw(func(o Option) int {

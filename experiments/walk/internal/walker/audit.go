@@ -93,7 +93,10 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			if pids := h.Processes(rig.QEMU, rig.Gateway, rig.Sentry); len(pids) > 0 {
 				return fmt.Errorf("%s still has %d processes of guests", h.Name, len(pids))
 			}
-			ofBranches := slices.DeleteFunc(h.Files(rig.State), func(f string) bool { return !strings.Contains(f, branchPrefix) })
+			ofBranches := slices.DeleteFunc(h.Files(rig.State), func(f string) bool {
+				// A node keeps the hot set of a guest for its next restart.
+				return !strings.Contains(f, branchPrefix) || strings.Contains(f, "/touched/")
+			})
 			if files := slices.Concat(h.Files(rig.Memory), h.Files(rig.Tier), ofBranches); len(files) > 0 {
 				return fmt.Errorf("%s still has %v", h.Name, files)
 			}

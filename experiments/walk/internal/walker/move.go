@@ -40,15 +40,20 @@ type act struct {
 func (w *walker) move(ctx context.Context, m plan.Move) error {
 	r := rand.New(rand.NewPCG(m.Seed, 0))
 	cluster := original
-	if other := plan.Pick(r, w.clusters...); r.IntN(2) == 0 {
+	if other := plan.Pick(r, w.clusters...); m.Sequel && w.clusterNamed(w.subject) != nil {
+		cluster = w.subject
+	} else if r.IntN(2) == 0 {
 		cluster = other.GetName()
 	}
+	w.subject = cluster
 	all := []step{stepNamed(m.Step)}
 	for _, name := range m.Beside {
 		all = append(all, stepNamed(name))
 	}
 	w.log("STEP %d on %s: %s", w.tally.Moves+1, cluster, m)
-	if err := w.alone(ctx, cluster).prepare(all[0].traits); err != nil {
+	a := w.alone(ctx, cluster)
+	a.rand = rand.New(rand.NewPCG(r.Uint64(), 0))
+	if err := cmp.Or(a.endSchedule(), a.prepare(all[0].traits)); err != nil {
 		return err
 	}
 	var taken []string

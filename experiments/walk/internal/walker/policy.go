@@ -12,19 +12,22 @@ func (a *act) setPolicy(flags string) error {
 	return a.run("cluster policy set %s %s", a.cluster, flags)
 }
 
-// schedule turns regular checkpoints on, or off again.
+// schedule turns regular checkpoints on.
 func (a *act) schedule() error {
 	flags := a.pick("--every 1s", "--every 3s")
 	if a.Settings.TierMiB > 0 {
 		flags = a.pick(flags, "--every 10m") + a.pick(" --transient 300ms", " --transient 1s")
 	}
-	a.note(func(t *turn) {
-		if slices.Contains(t.Ticking, a.cluster) {
-			flags = "--every never --transient never"
-		}
-		t.Ticking = append(t.Ticking, a.cluster)
-	})
+	a.note(func(t *turn) { t.Ticking = append(t.Ticking, a.cluster) })
 	return cmp.Or(a.setPolicy(flags), a.letRun())
+}
+
+// endSchedule turns them off after some moves. They take much time, and soon replace what other steps have left.
+func (a *act) endSchedule() error {
+	if !a.oneIn(6) || !slices.Contains(a.turn.Ticking, a.cluster) {
+		return nil
+	}
+	return unexcused(a.setPolicy("--every never --transient never"))
 }
 
 func (a *act) trickle() error {

@@ -48,6 +48,7 @@ type walker struct {
 	// These change only while no step runs.
 	client    *client.Client
 	clusters  []*api.Cluster // at the last rest
+	subject   string         // the cluster of the last move
 	history   cursor
 	disturbed time.Time // when the last fault ended
 
