@@ -12,7 +12,7 @@ import (
 // This file forwards released names to package pages.
 
 // Origin is an image in the repository that memory or a disk was equal to when its writes began to be tracked.
-type Origin = pages.Origin
+type Origin pages.Origin
 
 // Restored refers to the tracking of a guest's memory and disks, which belongs to the guest.
 type Restored struct {
@@ -40,13 +40,15 @@ func (r *Restored) Tracker() *capture.Tracker { return r.tracker }
 
 // SetOrigin says what a block of memory, or the data of a disk, is equal to now.
 func (r *Restored) SetOrigin(kind, name string, o Origin) {
-	_ = r.pages.Restored(context.Background(), pages.Object{Kind: kind, Name: name}, o) // fails only for an ended guest
+	// This fails only for a guest that has ended.
+	_ = r.pages.Restored(context.Background(), pages.Object{Kind: kind, Name: name}, pages.Origin(o))
 }
 
 // Origin returns what a block of memory, or the data of a disk, was equal to before the writes that are known.
 func (r *Restored) Origin(kind, name string) (o Origin, known bool) {
-	err := r.inspect(func(v pages.View) (err error) {
-		o, err = v.Origin(pages.Object{Kind: kind, Name: name})
+	err := r.inspect(func(v pages.View) error {
+		found, err := v.Origin(pages.Object{Kind: kind, Name: name})
+		o = Origin(found)
 		return err
 	})
 	return o, err == nil

@@ -23,14 +23,18 @@ import (
 )
 
 // Known is what a node knows about a guest's memory and disks.
-type Known = pages.Known
+type Known struct{ pages pages.Known }
 
 // Know is Learn for a guest that member.Node has lent.
-func Know(g *guest.Guest, tracked *member.Restored) (Known, error) { return tracked.Know(writable(g)) }
+func Know(g *guest.Guest, tracked *member.Restored) (Known, error) {
+	k, err := tracked.Know(writable(g))
+	return Known{k}, err
+}
 
 // Learn returns what is known about a guest, or why it cannot be put back in place.
 func Learn(ctx context.Context, g *guest.Guest) (Known, error) {
-	return g.Pages().Know(ctx, writable(g))
+	k, err := g.Pages().Know(ctx, writable(g))
+	return Known{k}, err
 }
 
 func writable(g *guest.Guest) (disks []string) {
@@ -56,7 +60,7 @@ type Source struct {
 type Plan struct {
 	source  Source
 	guest   *guest.Guest
-	known   Known
+	known   pages.Known
 	targets map[pages.Object]pages.Origin
 	memory  []*target
 	disks   []*diskTarget
@@ -82,8 +86,8 @@ func (t *target) open(ctx context.Context, reader *repository.Reader) (image *re
 
 // Survey compares what is known about a guest with a checkpoint. It changes nothing.
 func Survey(ctx context.Context, g *guest.Guest, known Known, source Source) (*Plan, error) {
-	p := &Plan{source: source, guest: g, known: known, targets: map[pages.Object]pages.Origin{}}
-	for at, origin := range known.Origins {
+	p := &Plan{source: source, guest: g, known: known.pages, targets: map[pages.Object]pages.Origin{}}
+	for at, origin := range p.known.Origins {
 		t, err := p.targetOf(ctx, at, origin)
 		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", at.Kind, at.Name, err)
