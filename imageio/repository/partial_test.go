@@ -99,3 +99,24 @@ func TestLeaves_MustHashToTheirReference(t *testing.T) {
 		}
 	}
 }
+
+func TestPutStored_BuildsOnAPartial(t *testing.T) {
+	s := newStraddling(t)
+	fitted, err := s.stable.Fit(s.image, nil)
+	s.check(err)
+	s.content[0]++
+	clear(s.content[object.LeafBytes:]) // the leaf that it lacks
+	m, images, err := round(t.Context(), s.stable, 2, func(w *repository.Writer) (*repository.Image, error) {
+		src := known{bytes.NewReader(s.content), int64(len(s.content)), s.all}
+		return w.PutImage(t.Context(), src, repository.PutOptions{})
+	})
+	s.check(err)
+	rd, err := s.stable.NewReader(t.Context(), m.Packs)
+	s.check(err)
+	_, copies, err := round(t.Context(), s.stable, 3, func(w *repository.Writer) (*repository.Image, error) {
+		return w.PutStored(t.Context(), rd, images[0].Ref, repository.PutOptions{Partial: fitted})
+	})
+	if s.check(err); copies[0].Ref != refByHand(s.content) {
+		t.Errorf("image %s, want %s", copies[0].Ref, refByHand(s.content))
+	}
+}

@@ -37,7 +37,7 @@ func (r *Repository) ForgetTransient(exists func(pack.ID) bool) {
 func (r *Repository) Owns(img *Image) bool { return img.r.index == r.index }
 
 // PutStored is PutImage for an image that rd can read, such as one of a transient checkpoint. It reads only the leaves
-// that differ from those of opt.Base.
+// that differ from those of opt.Base or opt.Partial.
 func (w *Writer) PutStored(ctx context.Context, rd *Reader, ref Ref, opt PutOptions) (*Image, error) {
 	leaves, err := rd.Leaves(ctx, ref)
 	if err != nil {
@@ -47,16 +47,23 @@ func (w *Writer) PutStored(ctx context.Context, rd *Reader, ref Ref, opt PutOpti
 	if src.Opened, err = rd.Open(ctx, ref); err != nil {
 		return nil, err
 	}
-	if opt.Base != nil && opt.Base.Ref.Size != ref.Size {
-		opt.Base = nil
+	base := opt.Base
+	if opt.Partial != nil {
+		base = opt.Partial.have
+	}
+	if base != nil && base.Ref.Size != ref.Size {
+		base, opt.Base, opt.Partial = nil, nil, nil
 	}
 	for i, id := range leaves {
 		if !id.IsZero() {
 			src.data.Add(leafPart(i, ref.Size))
 		}
-		if opt.Base != nil && opt.Base.leaf(i).id != id {
+		if base != nil && base.leaf(i).id != id {
 			src.changed.Add(leafPart(i, ref.Size))
 		}
+	}
+	if opt.Partial != nil { // a leaf that it lacks may have become a hole
+		src.changed = src.changed.Union(opt.Partial.lacking)
 	}
 	img, err := w.PutImage(ctx, src, opt)
 	if err == nil && img.Ref != ref {

@@ -136,7 +136,12 @@ func (d *drain) store(
 			return err
 		}
 		d.reader.Follow(ref, o.GetGuide())
-		opt := repository.PutOptions{Base: d.baseOf(ctx, key), Progress: meter.Object(), Background: pace}
+		opt := repository.PutOptions{Progress: meter.Object(), Background: pace}
+		if known := d.known.Images[key]; known != nil && known.Complete() {
+			opt.Base = known
+		} else {
+			opt.Partial = d.find(ctx, key)
+		}
 		if d.stored.Images[key], err = d.writer.PutStored(ctx, d.reader, ref, opt); err != nil {
 			return fmt.Errorf("guest %s: %s %s: %w", key.Guest, key.Kind, key.Name, err)
 		}
@@ -153,11 +158,8 @@ func (d *drain) store(
 	return nil
 }
 
-// baseOf returns an earlier generation of an object that the repository has, or nil.
-func (d *drain) baseOf(ctx context.Context, key Object) *repository.Image {
-	if image := d.known.Images[key]; image != nil && image.Complete() {
-		return image
-	}
+// find returns what the repository has of an earlier generation of an object, or nil.
+func (d *drain) find(ctx context.Context, key Object) *repository.Partial {
 	i := slices.IndexFunc(d.base.Guests, func(g manifest.Guest) bool { return g.Name == key.Guest })
 	if i < 0 || key.Kind == storage.KindDevices || key.Kind == storage.KindChannel { // these are wholly in the tier
 		return nil
@@ -166,6 +168,6 @@ func (d *drain) baseOf(ctx context.Context, key Object) *repository.Image {
 	if !found {
 		return nil
 	}
-	image, _, _ := d.repo.BaseOf(ctx, o.Ref()) // without it, all leaves are read
-	return image
+	partial, _ := d.repo.Find(ctx, o.Ref()) // without it, all leaves are read
+	return partial
 }
