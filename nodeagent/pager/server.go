@@ -99,11 +99,13 @@ func (s *Server) Close() error {
 	return errors.Join(err, s.close())
 }
 
-// aim begins to answer the faults of the Target, if that exists now. Only one goroutine at a time calls it.
+// aim begins to answer the faults of the Target, if that exists now. After a failure, it gives the listener a deadline,
+// so that accept calls it again. Only one goroutine at a time calls it.
 func (s *Server) aim(ctx context.Context) {
 	if s.fd != nil {
 		return
 	}
+	_ = s.listener.SetDeadline(time.Time{}) // fails only after Close
 	err := s.openBases()
 	if err == nil {
 		err = s.borrow(s.dir)
@@ -116,6 +118,7 @@ func (s *Server) aim(ctx context.Context) {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		s.account.broken = err
+		_ = s.listener.SetDeadline(time.Now().Add(retryPause))
 	default:
 		s.account.broken, s.account.begun = nil, time.Now()
 		s.source.Demand() // the guest is about to need the processors
@@ -204,7 +207,10 @@ func (s *Server) answerWrite(p place, addr uint64) error {
 func (s *Server) accept(ctx context.Context) {
 	for {
 		conn, err := s.listener.Accept()
-		if err != nil {
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			s.aim(ctx)
+			continue
+		} else if err != nil {
 			if wait.For(ctx, retryPause) != nil {
 				return
 			}
