@@ -51,6 +51,10 @@ func (s *Store) follow() (err error) {
 		}
 		s.cfg.Log.Warn("the directory of the tier has been removed; its transient checkpoints are lost", "dir", s.dir)
 		_ = s.held.Close() // it was only locked
+		s.held = nil
+	}
+	if err := s.checkMount(); err != nil {
+		return err
 	}
 	if s.held, err = lockPrivate(s.dir); err == nil {
 		err = s.load()

@@ -12,27 +12,30 @@ import (
 type Dirs struct {
 	Memory string
 	tier   string // empty unless it is on a tmpfs
-	common bool   // the memory of guests is on that tmpfs, too
+	rival  string // tier.dir, unless the memory of guests is not in files
 }
 
 // FindDirs looks at the file systems of memory_dir and tier.dir, which need not exist yet. tier may be empty.
 // anonymous says that the memory of guests is not in files.
 func FindDirs(memory, tier string, anonymous bool) Dirs {
 	d := Dirs{Memory: memory}
-	if t, is := tmpfsOf(tier); is {
-		m, _ := tmpfsOf(memory)
-		d.tier, d.common = tier, !anonymous && m.device == t.device
+	if _, is := tmpfsOf(tier); is {
+		d.tier = tier
+	}
+	if !anonymous {
+		d.rival = tier
 	}
 	return d
 }
 
 // commonBytes returns the present size of the tmpfs that holds both guests and tier, or 0 if there is no such limit.
 func (d Dirs) commonBytes() int64 {
-	if !d.common {
-		return 0
+	if t, is := tmpfsOf(d.rival); is { // it may have been mounted since FindDirs
+		if m, _ := tmpfsOf(d.Memory); m.device == t.device {
+			return m.bytes
+		}
 	}
-	m, _ := tmpfsOf(d.Memory)
-	return m.bytes
+	return 0
 }
 
 type tmpfs struct {

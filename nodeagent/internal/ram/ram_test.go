@@ -101,3 +101,11 @@ func TestHeld_IsWhatAnEarlierAgentHasLeft(t *testing.T) {
 		t.Errorf("%d bytes in files, %d in processes", files, own)
 	}
 }
+
+func TestDirs_FollowATierThatIsMountedLater(t *testing.T) {
+	dirs := onOneTmpfs(t)
+	must(t, os.Symlink("/proc", dirs.tier))
+	if size := dirs.commonBytes(); size != 0 {
+		t.Errorf("guests and tier still share %d bytes", size)
+	}
+}
