@@ -53,3 +53,22 @@ func TestArrival_EndsGuestsOnlyForConfirmedDamage(t *testing.T) {
 		})
 	}
 }
+
+func TestRecovery_EndsGuestsOnlyForConfirmedDamage(t *testing.T) {
+	l := newLeasedRig(t, "n1")
+	c, node := l.ready(0), l.agents["n1"]
+	c.governed("policies: {recovery: {mode: auto}}")
+	older := c.mustCheckpoint("web")
+	l.touch("web", "a", 7)
+	origin := c.mustCheckpoint("web")
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true}); err != nil {
+		t.Fatal(err)
+	}
+	node.Stall("web", "a", "its memory does not arrive")
+	node.LazyMemory(&api.MemoryArrival{MissingBytes: 1, Waiting: true, Damaged: true})
+	l.await("a verdict", func() bool { return len(c.events("recovery-needed"))+len(c.events("recovery-done")) > 0 })
+	l.damagePacks(origin)
+	if from := c.awaitEvents("recovery-done", 1)[0].GetOperation().GetCheckpointId(); from != older.GetId() {
+		t.Errorf("recovered from %s while it was intact", from)
+	}
+}

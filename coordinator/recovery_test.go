@@ -98,6 +98,7 @@ func TestRecovery_WaitsForRoom(t *testing.T) {
 	if len(l.agents["n1"].Running("web")) != 1 || len(c.events("recovery-failed")) != 1 {
 		t.Errorf("n1 runs %v, and the history has %v; want one guest and one failure", l.agents["n1"].Running("web"), c.events("recovery-failed"))
 	}
+	c.awaitEvents(history.RecoveryNeeded, 1)
 	l.addAgent("n3")
 	c.awaitEvents("recovery-done", 1)
 }

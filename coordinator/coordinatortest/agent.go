@@ -453,6 +453,8 @@ func (a *Agent) info() *api.NodeInfo {
 				last := info.Guests[len(info.Guests)-1]
 				last.State, last.Reason, last.EndedUnixNs = api.GuestState_GUEST_STATE_DEAD, ended, endedAt.UnixNano()
 				last.Ending = c.guests[g].ending
+			} else if c.guests[g].stalled != "" && a.arriving.GetWaiting() && a.arriving.GetDamaged() {
+				info.Guests[len(info.Guests)-1].Ending = api.GuestEnding_GUEST_ENDING_HUNG
 			}
 		}
 	}

@@ -80,7 +80,7 @@ func (r *Raise) Resume(op store.Operation, in Intent) {
 		r.phase = Touched
 	}
 	r.lazy = r.MayBeLazy()
-	r.Automatic = op.By == history.Automatic
+	r.Automatic, r.FallsBack = op.By == history.Automatic, in.FallsBack
 }
 
 // CarryOn completes the attempt of another leader, if the nodes have created every guest. Otherwise it returns false,

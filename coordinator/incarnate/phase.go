@@ -32,6 +32,7 @@ type Intent struct {
 	Checkpoint uint64          `json:"checkpoint,omitempty"` // epoch of Plan.From
 	Branch     bool            `json:"branch,omitempty"`     // Plan.From belongs to another cluster
 	Oldest     uint64          `json:"oldest,omitempty"`
+	FallsBack  bool            `json:"falls_back,omitempty"`
 	Request    json.RawMessage `json:"request"` // as protobuf JSON
 	Before     *Former         `json:"before,omitempty"`
 	Touched    bool            `json:"touched"` // the phase is Touched, and otherwise Recorded
@@ -159,7 +160,7 @@ func (r *Raise) intent(plan Plan, phase Phase) ([]byte, error) {
 	}
 	intent, err := json.Marshal(Intent{
 		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Oldest: plan.Oldest, Request: request,
-		Branch: r.branches(plan), Before: r.before, Touched: phase == Touched,
+		Branch: r.branches(plan), Before: r.before, Touched: phase == Touched, FallsBack: r.FallsBack,
 	})
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the intent")

@@ -20,7 +20,13 @@ import (
 type supervisor struct {
 	*Keeper
 	cluster string
+
+	noticed  time.Time // of the failure for which refusals counts
+	refusals int       // restarts that have failed before they changed anything
 }
+
+// manyRefusals is the number of refused restarts after which operators are called. The tries go on.
+const manyRefusals = 3
 
 // errChanged means that a cluster has changed since a decision about it was made.
 var errChanged = errors.New("the cluster has changed")
@@ -129,9 +135,25 @@ func (s *supervisor) restart(ctx context.Context, c store.Cluster, sp *spec.Spec
 		return failure
 	}
 	s.Logger.Warn("automatic recovery failed", "cluster", s.cluster, "error", failure)
+	attempts := c.Recovery.Attempts
 	c, err := s.Store.Cluster(ctx, s.cluster)
 	if err != nil {
 		return err
 	}
-	return s.note(ctx, c, sp, recovery.Failed(c.Recovery, failure, s.Clock.Now()))
+	r := recovery.Failed(c.Recovery, failure, s.Clock.Now())
+	if r.Phase == store.Pending && r.Attempts == attempts {
+		s.countRefusal(r)
+	}
+	return s.note(ctx, c, sp, r)
+}
+
+// countRefusal tells operators once about a recovery that is refused again and again.
+func (s *supervisor) countRefusal(r store.Recovery) {
+	if !s.noticed.Equal(r.Noticed) {
+		s.noticed, s.refusals = r.Noticed, 0
+	}
+	if s.refusals++; s.refusals == manyRefusals {
+		s.History.Record(&api.HistoryEntry{Kind: history.RecoveryNeeded, Cluster: s.cluster, Text: fmt.Sprintf(
+			"%s; the restart was refused %d times, and is still being tried: %s", r.Failure, manyRefusals, r.Reason)})
+	}
 }

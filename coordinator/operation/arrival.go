@@ -125,6 +125,7 @@ type state struct {
 func (a *arrival) follow(ctx context.Context) (*api.Event, error) {
 	least, since := ^uint64(0), time.Now()
 	var doubt suspicion
+	_, transient := a.search.transient[a.source.From.Epoch]
 	for begun := since; ; {
 		if err := wait.For(ctx, min(max(time.Since(begun)/10, firstLook), longestLook)); err != nil {
 			return nil, fault.Wrap(fault.Unknown, err, "the guests run, but their memory may not have arrived")
@@ -134,7 +135,7 @@ func (a *arrival) follow(ctx context.Context) (*api.Event, error) {
 			doubt = suspicion{}
 		}
 		switch {
-		case s.damaged && a.confirms(ctx, &doubt):
+		case s.damaged && a.confirms(ctx, &doubt, a.source.From, transient, a.tell):
 			return a.stepBack(ctx, s.problem)
 		case s.over:
 			return a.answer(nil, "another command has ended the guests before all their memory had arrived"), nil
@@ -237,6 +238,7 @@ func (a *arrival) restartBefore(ctx context.Context, holds func(store.Cluster) b
 	}
 	o.begun, o.search.newest, o.search.oldest = a.begun, a.source.From.Epoch, a.search.oldest
 	o.search.skipped, o.search.ofThisRun = slices.Clone(a.search.skipped), a.up.Automatic
+	o.up.FallsBack = a.up.FallsBack
 	result, err := a.do(ctx, store.Restart, a.cluster, "", &conditional{restart: o, holds: holds, on: a.source.Where})
 	if err != nil {
 		return nil, err

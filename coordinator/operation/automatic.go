@@ -25,13 +25,17 @@ func automatic(kind, cluster string) *api.Operation {
 //
 // On error: the class is busy if the restart has to wait for its turn, or if the cluster has changed.
 func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
+	holds := func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending }
+	if err := r.awaitCertainty(ctx, failed.Name, holds); err != nil {
+		return err
+	}
 	o, err := r.restarting(&api.RestartRequest{Cluster: failed.Name, Rollback: true, Memory: api.MemoryLoading_MEMORY_LOADING_AUTO}, quiet)
 	if err != nil {
 		return err
 	}
 	o.up.Automatic, o.up.FallsBack, o.search.doomed = true, fallsBack(failed), r.doomed(failed)
 	result, err := r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
-		restart: o, holds: func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending },
+		restart: o, holds: holds,
 	})
 	if err == nil {
 		_, err = o.arrive(ctx, result)

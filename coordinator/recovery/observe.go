@@ -19,6 +19,8 @@ type Failure struct {
 	Causes spec.Causes
 	Text   string
 	Down   bool // a start or restart has failed, and has left no guests; this matches every cause
+	// Suspected are those of Causes that rest only on a node's report of damage to the memory that guests wait for.
+	Suspected spec.Causes
 }
 
 var causes = map[api.GuestEnding]spec.Causes{
@@ -44,6 +46,7 @@ func Observe(c store.Cluster, nodes inventory.Nodes, lost func(node string) erro
 		}
 	}
 	sure = true
+	var certain spec.Causes
 	for _, name := range slices.Sorted(maps.Keys(c.Assignments)) {
 		node := c.Assignments[name]
 		v := nodes.Find(node)
@@ -58,8 +61,12 @@ func Observe(c store.Cluster, nodes inventory.Nodes, lost func(node string) erro
 			sure = false
 		case g.GetState() == api.GuestState_GUEST_STATE_DEAD || causes[g.GetEnding()] != 0:
 			add(cmp.Or(causes[g.GetEnding()], spec.GuestExited), "guest %s on node %s: %s", name, node, g.GetReason())
+			if m := g.GetMemory(); g.GetState() == api.GuestState_GUEST_STATE_DEAD || !m.GetWaiting() || !m.GetDamaged() {
+				certain |= causes[g.GetEnding()]
+			}
 		}
 	}
+	f.Suspected = f.Causes & spec.GuestHung &^ certain
 	f.Text = strings.Join(texts, "; ")
 	return f, sure
 }

@@ -1,0 +1,25 @@
+package incarnate
+
+import (
+	"testing"
+
+	"fermata/coordinator/store"
+	"fermata/coordinator/store/memstore"
+	"fermata/coordinator/term"
+	"fermata/protocol/api"
+)
+
+func TestResume_KeepsTheFallBackOfARecovery(t *testing.T) {
+	s := memstore.New(memstore.Config{})
+	l := &Leader{Term: term.New(t.Context(), s, s.Elect())}
+	t.Cleanup(l.Term.Close)
+	stored, err := l.Raise(Order{Request: &api.RestartRequest{}, FallsBack: true}).intent(Plan{}, Touched)
+	if err != nil {
+		t.Fatal(err)
+	}
+	op, next := store.Operation{Phase: stored}, l.Raise(Order{})
+	in, err := IntentOf(op, &api.RestartRequest{})
+	if next.Resume(op, in); err != nil || !next.FallsBack {
+		t.Errorf("the successor does not fall back: %s, %v", stored, err)
+	}
+}
