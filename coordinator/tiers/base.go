@@ -58,7 +58,9 @@ func (w *BaseWatch) Look(ctx context.Context, c store.Cluster) error {
 	if why != "" {
 		err = w.Tiers.leaveBase(ctx, c, why)
 	}
-	if err != nil {
+	if errors.Is(err, errMoved) { // the next look judges the new base by the same damage
+		return nil
+	} else if err != nil {
 		return err
 	}
 	if w.looked, w.damaged = true, marks.Damaged; slices.Equal(marks.Bases, c.Tier.Bases()) {
@@ -90,6 +92,9 @@ func (w *BaseWatch) flaw(ctx context.Context, c store.Cluster, damaged []uint64)
 	return "", err
 }
 
+// errMoved says that a cluster has got another base since its record was read.
+var errMoved = errors.New("the base has changed")
+
 // leaveBase keeps further checkpoints from building on the base in c.
 func (t *Tiers) leaveBase(ctx context.Context, c store.Cluster, why string) error {
 	why += ", so transient checkpoints need a new stable one to build on"
@@ -98,6 +103,8 @@ func (t *Tiers) leaveBase(ctx context.Context, c store.Cluster, why string) erro
 		if now.Tier.Base == c.Tier.Base {
 			news = now.Tier.Unprotected == ""
 			now.Tier.Base, now.Tier.Unprotected = 0, why
+		} else if now.Tier.Base != 0 {
+			return errMoved
 		}
 		return nil
 	})
