@@ -24,13 +24,19 @@ func (l *Leader) unusedEpoch(ctx context.Context, cluster string, seen inventory
 	for _, g := range seen.Guests(cluster) {
 		last = max(last, g.GetEpoch())
 	}
-	for _, v := range seen {
-		last = max(last, v.Info.GetTier().GetNewest()[cluster])
-	}
+	last = max(last, newestPart(cluster, seen))
 	if err := store.CheckEpoch(cluster, last); err != nil {
 		return 0, fmt.Errorf("choose an epoch for cluster %s: %w", cluster, err)
 	}
 	return last + 1, nil
+}
+
+// newestPart returns the highest epoch of a cluster of which a tier holds a part.
+func newestPart(cluster string, seen inventory.Nodes) (epoch uint64) {
+	for _, v := range seen {
+		epoch = max(epoch, v.Info.GetTier().GetNewest()[cluster])
+	}
+	return epoch
 }
 
 // NextEpoch returns an epoch that was never used by the store, the repository or any guest
@@ -40,6 +46,11 @@ func (l *Leader) NextEpoch(ctx context.Context, cluster string, seen inventory.N
 	unused, err := l.unusedEpoch(ctx, cluster, seen)
 	if err != nil {
 		return 0, err
+	}
+	if held := newestPart(cluster, seen); held > 0 {
+		if c, err := l.Store.Cluster(ctx, cluster); err == nil {
+			l.History.RecordForgotten(cluster, c.Epoch, held)
+		}
 	}
 	var epoch uint64
 	err = l.Term.Surely(ctx, func(ctx context.Context) (err error) {

@@ -197,27 +197,33 @@ func (j *Jobs) Leave(ctx context.Context, finished bool) (warning string, _ erro
 	if err := j.awaitRest(ctx, c); err != nil {
 		return "", err
 	}
-	j.leaveTiers(ctx, c)
+	if now, err := j.Store.Outline(ctx, c.Name); err == nil && len(now.Tier.Partners) > 0 {
+		c.Tier = now.Tier // the first transient checkpoint may have come just before the stop
+	}
+	if j.leaveTiers(ctx, c); finished {
+		return "", nil
+	}
 	return j.unsaved(ctx, c), nil
 }
 
-// unsaved says what has become of the newest transient checkpoint in c, unless a stable one has its work.
+// unsaved says what has become of the newest transient checkpoint of the attempt in c, unless a stable one has its
+// work.
 func (j *Jobs) unsaved(ctx context.Context, c store.Cluster) string {
-	newest, exists := c.Tier.Newest()
-	if !exists {
-		return ""
-	}
 	now, err := j.Store.Outline(ctx, c.Name)
-	switch id := record.ID(c.Name, newest.Epoch); {
-	case err != nil, now.Job.Void, !now.Checkpoints.Last.Before(newest.Begun):
-		return ""
-	case len(now.Tier.All()) > 0:
-		return fmt.Sprintf("the work up to %s is still only in the tiers of the nodes, and its drain goes on: %s",
-			id, cmp.Or(now.Tier.DrainProblem, "it needs more time"))
-	default:
-		return fmt.Sprintf("%s was dropped, so the work since the last stable checkpoint is lost: %s",
-			id, cmp.Or(j.AdmitCheckpoint(ctx, c.Name), errors.New("it could not be drained")))
+	if err != nil && !errors.Is(err, store.ErrNotFound) && len(c.Tier.Partners) > 0 {
+		return fmt.Sprintf("it is not known whether the newest work has reached the repository: %s", err)
 	}
+	newest, _ := now.Tier.Newest()
+	switch lost, saved := now.Tier.Lost, now.Checkpoints.Last; {
+	case err != nil, now.Job.Void, !now.Job.Is(c.Job.API()):
+	case lost.Epoch > newest.Epoch && saved.Before(lost.Begun):
+		return fmt.Sprintf("%s was dropped, so the work since the last stable checkpoint is lost: %s",
+			record.ID(c.Name, lost.Epoch), cmp.Or(j.AdmitCheckpoint(ctx, c.Name), errors.New("it could not be drained")))
+	case saved.Before(newest.Begun):
+		return fmt.Sprintf("the work up to %s is still only in the tiers of the nodes, and its drain goes on: %s",
+			record.ID(c.Name, newest.Epoch), cmp.Or(now.Tier.DrainProblem, "it needs more time"))
+	}
+	return ""
 }
 
 // awaitRest waits until the guests of the attempt in c have been stopped.

@@ -3,9 +3,11 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
@@ -58,12 +60,28 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		}
 		return now, w.noteDrain(ctx, err)
 	}
-	return now, w.drain(ctx)
+	return now, w.drain(ctx, c, plan)
 }
 
-func (w *watch) drain(ctx context.Context) error {
+// drain drains a checkpoint. If its parts stay out of reach, a direct checkpoint supersedes it.
+func (w *watch) drain(ctx context.Context, c store.Cluster, plan spec.Schedule) error {
 	_, err := w.Drains.Drain(ctx, w.cluster, history.Automatic, func(*api.Event) {})
+	if errors.Is(err, tiers.ErrOutOfReach) && c.Checkpoints.Failures > 0 && needsStable(c, plan, w.Clock.Now()) {
+		w.Logger.Warn("taking a direct checkpoint in place of a drain", "cluster", w.cluster, "reason", err)
+		failure := w.Operations.TakeAutomatic(ctx, w.cluster)
+		if failure == nil {
+			return nil
+		}
+		err = fmt.Errorf("%w; a direct checkpoint has failed, too: %s", err, text.OneLine(failure))
+	}
 	return w.noteDrain(ctx, err)
+}
+
+// needsStable reports whether a cluster's guests run, and a stable checkpoint of them is due.
+func needsStable(c store.Cluster, plan spec.Schedule, now time.Time) bool {
+	every := schedule.IntervalOf(plan, c, now)
+	return c.State == api.ClusterState_CLUSTER_STATE_RUNNING && c.Recovery.Phase == store.Healthy &&
+		(c.Tier.Urgent || every > 0 && now.Sub(c.Checkpoints.Last) >= every)
 }
 
 // noteDrain records a drain that has failed like a checkpoint that has.

@@ -85,7 +85,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 	do, next := schedule.Decide(state, now)
 	switch {
 	case do == schedule.Begin && len(c.Tier.Kept) > 0:
-		return now, w.drain(ctx)
+		return now, w.drain(ctx, c, plan)
 	case do == schedule.Begin:
 		return now, w.take(ctx, state)
 	case do == schedule.Miss:

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"fermata/coordinator/deploy"
+	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
 	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
@@ -39,7 +41,13 @@ func (r *restart) inspectTransient(ctx context.Context, from manifest.Round, k t
 		return src, nil
 	case errors.Is(err, tiers.ErrGone), errors.Is(err, repository.ErrNotFound): // the latter is about its base
 		return nil, fault.Wrap(fault.Corrupt, err, "transient checkpoint %s", from)
-	case fault.ClassOf(err) == fault.Unavailable, errors.As(err, new(*tiers.FetchError)):
+	case errors.As(err, new(*tiers.FetchError)), errors.Is(err, errNoTier):
+		if !r.req.GetDryRun() && (r.up.Automatic || store.IsJobCluster(r.cluster)) { // nobody follows the hint
+			err = errors.Join(err, r.Tiers.RequestDrain(ctx, r.cluster))
+		}
+		err = fault.WithHint(err, fmt.Sprintf("try again after fermata checkpoints drain %s, or give it up with --from %s",
+			r.cluster, r.own(k.Base)))
+	case fault.ClassOf(err) == fault.Unavailable:
 		err = fault.WithHint(err, fmt.Sprintf("try again, or give it up with --from %s", r.own(k.Base)))
 	}
 	return nil, fmt.Errorf("transient checkpoint %s: %w", from, err)
@@ -104,13 +112,40 @@ func (r *restart) rehearseFetch(ctx context.Context, k tier.Checkpoint) (*source
 	if err != nil {
 		return nil, err
 	}
-	src, err := r.planFor(ctx, r.own(k.Base), base)
+	src, err := r.planOnTiers(ctx, r.own(k.Base), base)
 	if err != nil {
 		return nil, err
 	}
 	if src.From, src.Base, src.taken = r.own(k.Epoch), k.Base, k.Begun; !verified {
 		src.Notes = append(src.Notes,
 			fmt.Sprintf("only the base of %s was read: newer checkpoints have replaced it", src.From))
+	}
+	return src, nil
+}
+
+// errNoTier says that a dry run needs a node which reports a problem with its tier.
+var errNoTier = errors.New("cannot take the parts")
+
+// planOnTiers is planFor without the nodes that are known to be unable to fetch.
+func (r *restart) planOnTiers(ctx context.Context, from manifest.Round, m *manifest.Manifest) (*source, error) {
+	src, err := r.planFor(ctx, from, m)
+	if err != nil {
+		return nil, err
+	}
+	var unable []string
+	var failure error
+	for _, v := range r.up.Seen {
+		if node, problem := v.Info.GetName(), v.Info.GetTier().GetProblem(); problem != "" {
+			unable = append(unable, node)
+			if slices.ContainsFunc(src.Parts, func(p deploy.Part) bool { return p.Node.Name == node }) {
+				failure = fault.New(fault.NoSpace, "node %s %w: %s", node, errNoTier, problem)
+			}
+		}
+	}
+	if failure != nil {
+		if src, err = r.planFor(ctx, from, m, unable...); err != nil {
+			return nil, failure
+		}
 	}
 	return src, nil
 }

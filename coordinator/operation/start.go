@@ -32,7 +32,7 @@ func (r *Runner) Start(ctx context.Context, req *api.StartClusterRequest, p Prog
 		if err := r.drainLast(ctx, req.GetName(), false, p); ctx.Err() != nil {
 			return nil, asked(ctx, ctx.Err())
 		} else if err != nil {
-			p(&api.Event{Step: string(store.Start), Text: "the start gives up transient checkpoints: " + text.OneLine(err)})
+			p(&api.Event{Step: string(store.Start), Text: api.GivesUpWork + text.OneLine(err)})
 		}
 	}
 	return r.doOnce(ctx, store.Start, req.GetName(), req.GetRequestId(), r.starting(req, p))

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/record"
+	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -16,8 +18,12 @@ import (
 
 // This file saves the work that is only in the tiers from the commands that would end it.
 
-// drainPatience is how long a command that may give up that work waits for its drain.
-const drainPatience = 20 * time.Second
+const (
+	// drainPatience is how long a command that was told to give up that work waits for its drain.
+	drainPatience = 20 * time.Second
+	// stallPatience is how long other commands wait for a drain that does not advance.
+	stallPatience = 2 * time.Minute
+)
 
 // drainLast drains the newest checkpoint of a cluster that does not run. The caller must not have claimed the cluster.
 func (r *Runner) drainLast(ctx context.Context, cluster string, impatient bool, p Progress) error {
@@ -28,16 +34,36 @@ func (r *Runner) drainLast(ctx context.Context, cluster string, impatient bool, 
 	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED && c.State != api.ClusterState_CLUSTER_STATE_BROKEN {
 		return nil
 	}
+	all := c.Tier.All()
+	newest := all[len(all)-1].Epoch
+	id := record.ID(cluster, newest)
+	p(&api.Event{Step: string(store.Start), Text: "waiting for the drain of " + id})
+	ctx, stop := r.Tiers.UntilStall(ctx, cluster, stallPatience)
+	defer stop()
+	patience := time.Duration(math.MaxInt64)
 	if impatient {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, drainPatience,
-			fault.New(fault.Deadline, "the drain has not ended within %s", drainPatience))
-		defer cancel()
+		patience = drainPatience
 	}
-	if _, err = r.Tiers.Drain(ctx, cluster, history.Automatic, p); errors.Is(err, tiers.ErrNothing) {
-		return nil
+	if deadline, ok := ctx.Deadline(); ok { // the caller is to learn what it has waited for
+		patience = min(patience, time.Until(deadline)*3/4)
 	}
-	return err
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, fault.New(fault.Unavailable, "its drain needs more time"))
+	defer cancel()
+	for range all { // each one that is damaged leaves the ledger
+		if _, err = r.Tiers.Drain(ctx, cluster, history.Automatic, p); fault.ClassOf(err) != fault.Corrupt {
+			break
+		}
+	}
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return fmt.Errorf("%s: %w", id, context.Cause(ctx))
+	case err != nil && !errors.Is(err, tiers.ErrNothing):
+		return err
+	}
+	if c, err = r.Store.Outline(ctx, cluster); err == nil && c.Tier.Lost.Epoch == newest {
+		return fault.New(fault.Corrupt, "%s is damaged or gone", id)
+	}
+	return nil
 }
 
 // leaveTiers takes a claimed cluster out of the tiers before its deletion. It drops checkpoints only with force, and

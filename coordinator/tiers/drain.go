@@ -24,6 +24,10 @@ import (
 // ErrNothing says that a cluster has no transient checkpoint.
 var ErrNothing = errors.New("no transient checkpoint")
 
+// ErrOutOfReach says that a drain has failed for want of its parts, which may be intact. A direct checkpoint does not
+// need them.
+var ErrOutOfReach = errors.New("no holder can provide a part")
+
 // errQuota says that the user of a job may store no more.
 var errQuota = errors.New("over quota")
 
@@ -46,7 +50,8 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 	}
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
 		if len(asked.Tier.Partners) > 0 && by != history.Automatic { // a label may have begun the drain before the caller
-			if done, err := t.newestStable(ctx, cluster, asked.Since); err == nil && done.GetLabel() != "" {
+			done, err := t.newestStable(ctx, cluster, max(asked.Since, asked.Tier.Lost.Epoch))
+			if err == nil && done.GetLabel() != "" {
 				return done, nil
 			}
 		}
@@ -66,6 +71,15 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 			return done, err
 		}
 	}
+}
+
+// RequestDrain has the keeper drain the newest transient checkpoint of a cluster ahead of the schedule.
+func (t *Tiers) RequestDrain(ctx context.Context, cluster string) error {
+	defer t.Wake(cluster)
+	return t.update(ctx, cluster, func(c *store.Cluster) error {
+		c.Tier.Urgent = len(c.Tier.Kept) > 0
+		return nil
+	})
 }
 
 func (t *Tiers) newestStable(ctx context.Context, cluster string, oldest uint64) (*api.Checkpoint, error) {
@@ -138,8 +152,9 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 	}
 	f, err := t.Locate(ctx, c, k)
 	if err != nil {
-		return nil, err
+		return nil, outOfReach(err)
 	}
+	defer t.advanced.Delete(c.Name)
 	images := make([]*api.NodeImage, len(f.parts))
 	g, gctx := errgroup.WithContext(ctx)
 	for i, p := range f.parts {
@@ -149,7 +164,7 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 		})
 	}
 	if err := g.Wait(); err != nil {
-		return nil, f.judge(err)
+		return nil, outOfReach(f.judge(err))
 	}
 	if err := failpoint.Inject(ctx, failpoint.CoordinatorBeforeDrain); err != nil {
 		return nil, err
@@ -170,6 +185,14 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 	return outcome.Checkpoint()
 }
 
+// outOfReach adds ErrOutOfReach to an error of the holders, unless that names another cause.
+func outOfReach(err error) error {
+	if class := fault.ClassOf(err); class == fault.Unavailable || class == fault.Unknown {
+		return fault.Wrap(class, fmt.Errorf("%w: %w", ErrOutOfReach, err), "")
+	}
+	return err
+}
+
 // storePart asks one holder after the other to store a part.
 //
 // On error: the class is corrupt only if all of them say so.
@@ -183,7 +206,8 @@ func (t *Tiers) storePart(ctx context.Context, p *api.HeldPart, base uint64, pro
 	defer end()
 	var failure error
 	for _, h := range p.GetHolders() {
-		image, err := t.follow(ctx, h, stepDrain, progress, func(ctx context.Context, c api.TierClient) (updates, error) {
+		noted := t.noting(p.GetPart().GetId().GetCluster(), progress)
+		image, err := t.follow(ctx, h, stepDrain, noted, func(ctx context.Context, c api.TierClient) (updates, error) {
 			return c.DrainPart(ctx, &api.DrainPartRequest{Part: p, Base: base})
 		})
 		if err == nil && h.GetNode() != p.GetPart().GetNode() {

@@ -3,7 +3,6 @@ package tiers
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -22,15 +21,21 @@ func (t *Tiers) CatchUp(ctx context.Context, c store.Cluster, members []*api.Nod
 	if _, done := t.caughtUp.Load(c.Name); done {
 		return nil
 	}
-	epochs, errs := make([]uint64, len(members)), make([]error, len(members))
+	infos, errs := make([]*api.NodeInfo, len(members)), make([]error, len(members))
 	var calls sync.WaitGroup
 	for i, n := range members {
 		if n.GetAlive() {
-			calls.Go(func() { epochs[i], errs[i] = t.newestRound(ctx, n, c.Name) })
+			calls.Go(func() { infos[i], errs[i] = t.describe(ctx, n, c.Name) })
 		}
 	}
 	calls.Wait()
-	if newest := slices.Max(append(epochs, 0)); newest > c.Epoch {
+	var newest, held uint64
+	for _, info := range infos {
+		held = max(held, info.GetTier().GetNewest()[c.Name])
+		newest = max(newest, info.GetNewestRound(), held) // older agents report only their parts
+	}
+	t.History.RecordForgotten(c.Name, c.Epoch, held)
+	if newest > c.Epoch {
 		t.Logger.Warn("nodes have seen rounds that the store has forgotten", "cluster", c.Name, "epoch", newest)
 		err := t.Term.Surely(ctx, func(ctx context.Context) error {
 			_, err := t.Store.NextEpoch(ctx, t.Term.Fence(), c.Name, newest)
@@ -46,13 +51,12 @@ func (t *Tiers) CatchUp(ctx context.Context, c store.Cluster, members []*api.Nod
 	return nil
 }
 
-func (t *Tiers) newestRound(ctx context.Context, n *api.NodeInfo, cluster string) (uint64, error) {
+func (t *Tiers) describe(ctx context.Context, n *api.NodeInfo, cluster string) (*api.NodeInfo, error) {
 	conn, err := t.Conns.Conn(n.GetName(), n.GetAddress())
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	info, err := nodeconn.Once(ctx, askBudget, func(ctx context.Context) (*api.NodeInfo, error) {
+	return nodeconn.Once(ctx, askBudget, func(ctx context.Context) (*api.NodeInfo, error) {
 		return api.NewNodeClient(conn).Describe(ctx, &api.DescribeRequest{RoundOf: cluster})
 	})
-	return max(info.GetNewestRound(), info.GetTier().GetNewest()[cluster]), err // older agents report only their parts
 }

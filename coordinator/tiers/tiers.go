@@ -44,6 +44,7 @@ type Tiers struct {
 	turns map[post]chan struct{} // closed when the turn ends; guarded by mu
 
 	caughtUp sync.Map // has the names of clusters; see CatchUp
+	advanced sync.Map // by cluster: the time.Time at which its present drain has last stored something
 }
 
 // Round is the text of the work of an automatic transient checkpoint; see term.Work.

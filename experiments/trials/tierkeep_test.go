@@ -30,12 +30,18 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("dry run", (*rig).rehearseBesideRounds)
 	r.part("unusable tier", (*rig).avoidUnusableTier)
 	r.part("holders cannot read", (*rig).awaitHolders)
+	r.part("drain without parts", (*rig).replaceDrain)
+	r.part("recovery cannot fetch", (*rig).drainForRecovery)
 	r.part("copy lost after its fetch", (*rig).fetchAgain)
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
 	r.part("label", (*rig).keepLabelled)
 	r.part("left behind", (*rig).leaveBehind)
 	r.part("etcd restored", (*rig).restoreEtcd)
+	r.part("rollback after etcd", (*rig).rollBackForgotten)
+	r.part("drain after a drop", (*rig).drainDropped)
+	r.part("start after damage", (*rig).startAfterDamage)
+	r.part("delete waits", (*rig).deleteDuringDrain)
 	r.part("start", (*rig).startAfterFailedDrain)
 	r.part("delete", (*rig).deleteUndrained)
 	r.part("base image", (*rig).drainReferencesOnPartner)
@@ -63,14 +69,11 @@ func (r *rig) blockTiers(nodes ...string) (restore func()) {
 			r.check(os.Remove(r.TierDir(node)))
 			r.check(syscall.Rename(r.TierDir(node)+".aside", r.TierDir(node))) // the agent may have made an empty one
 		}
-		usable := time.Now()
+		since := time.Now().UnixNano()
 		r.until("the nodes to register their tiers as usable", func() bool {
-			return !slices.ContainsFunc(nodes, func(node string) bool {
-				n, err := labrun.Ask(r.Context(), r.Lab, api.OperatorClient.GetNode, &api.GetNodeRequest{Name: node})
-				if err != nil || !n.GetTier().Usable() {
-					usable = time.Now()
-				}
-				return n.GetLastSeenUnixNs() < usable.UnixNano()
+			all, err := labrun.Ask(r.Context(), r.Lab, api.OperatorClient.ListNodes, &api.ListNodesRequest{})
+			return err == nil && !slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
+				return slices.Contains(nodes, n.GetName()) && (!n.GetTier().Usable() || n.GetLastSeenUnixNs() < since)
 			})
 		})
 	}
@@ -98,6 +101,7 @@ func (r *rig) avoidUnusableTier() {
 	id := r.transient()
 	defer r.blockTiers("n1")()
 	r.refused(fault.NoSpace, []string{id, "n1", "--from"}, "rollback", r.cluster, "--on", "g1=n1")
+	r.refused(fault.NoSpace, []string{id, "checkpoints drain"}, "rollback", r.cluster, "--on", "g1=n1", "--dry-run")
 	if r.rollBackTo(id); r.awaitCalm()[0].Node == "n1" {
 		r.Error("the guest is on the node that cannot read its parts")
 	}
@@ -200,7 +204,7 @@ func (r *rig) stopUndrained() (id string) {
 
 func (r *rig) startAfterFailedDrain() {
 	id := r.stopUndrained()
-	r.must(nil, "cluster", "start", r.cluster, "--on", "g1=n1")
+	r.startWithout(id)
 	r.wantDropped(id, "afresh")
 
 	id = r.stopUndrained()
@@ -218,6 +222,11 @@ func (r *rig) deleteUndrained() {
 		r.Errorf("%+v, want %s", deleted, id)
 	}
 	r.wantDropped(id, "deleted")
+	r.must(nil, "restart", r.cluster, "--on", "g1=n1")
+	id = r.stopUndrained()
+	if dropped, err := r.goClient().ForceDelete(r.Context(), r.cluster); !slices.Equal(dropped, []string{id}) {
+		r.Errorf("the client has dropped %v, %v; want %s", dropped, err, id)
+	}
 	r.awaitEmptyTiers()
 }
 
@@ -239,7 +248,7 @@ func (r *rig) withoutCoordinator(script string) {
 func (r *rig) restoreEtcd() {
 	r.direct()
 	r.withoutCoordinator("cp -a etcd snapshot")
-	r.transient()
+	id := r.transient()
 	r.arm("n1", string(failpoint.AgentBeforePersist)+"=error")
 	for range 3 { // these leave no trace in the tiers either
 		if _, err := r.take("checkpoint", "--transient"); err == nil {
@@ -249,6 +258,7 @@ func (r *rig) restoreEtcd() {
 	r.arm("n1", "")
 	r.withoutCoordinator("rm -r etcd; mv snapshot etcd")
 	r.direct()
+	r.wantDropped(id, "etcd")
 }
 
 func (r *rig) keepLabelled() {

@@ -8,3 +8,6 @@ const (
 
 // NothingToBoot begins CreateGuestsUpdate.Unbootable, and the text of the Event that passes it on.
 const NothingToBoot = "nothing to boot: "
+
+// GivesUpWork begins the text of the Event in which a start says that it could not drain the work of earlier guests.
+const GivesUpWork = "the start gives up transient checkpoints: "

@@ -52,10 +52,18 @@ func (c *Client) Stop(ctx context.Context, cluster string) (*api.Cluster, error)
 	return await(ctx, c.op.StopCluster, &api.StopClusterRequest{Name: cluster}, (*api.Event).GetCluster)
 }
 
-// Delete deletes a stopped cluster. It keeps the checkpoints.
+// Delete deletes a stopped cluster. It keeps the checkpoints, so it fails if the newest transient one cannot be
+// drained in the time that the call has.
 func (c *Client) Delete(ctx context.Context, cluster string) error {
 	_, err := c.op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster})
 	return err
+}
+
+// ForceDelete is Delete, but gives up the transient checkpoints that are not drained within 20 s, and returns their
+// IDs.
+func (c *Client) ForceDelete(ctx context.Context, cluster string) (dropped []string, err error) {
+	reply, err := c.op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster, Force: true})
+	return reply.GetDropped(), err
 }
 
 // Checkpoint takes a checkpoint, and returns when it is durable.

@@ -44,6 +44,8 @@ type Ledger struct {
 	Draining Checkpoint   `json:"draining,omitzero"` // need not be among Kept any more
 	// Dropped are the checkpoints that were given up, until the history has said so.
 	Dropped []Drop `json:"dropped,omitempty"`
+	// Lost is the newest checkpoint that was given up since the guests were last started or restarted.
+	Lost Loss `json:"lost,omitzero"`
 }
 
 // Reasons why a commit is refused.
@@ -102,7 +104,7 @@ func (l Ledger) Restarted(since, origin uint64) Ledger {
 	if _, transient := l.Find(origin); !transient { // it supersedes the older ones
 		l.Kept = nil
 	}
-	l.Base, l.Closed = 0, max(l.Closed, since)
+	l.Base, l.Closed, l.Lost = 0, max(l.Closed, since), Loss{}
 	return l
 }
 

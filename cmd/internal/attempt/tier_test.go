@@ -106,3 +106,17 @@ func TestLimits_Tier(t *testing.T) {
 		t.Errorf("%v, %v; want a stable checkpoint that says why", k, err)
 	}
 }
+
+func TestRun_WarnsOfWorkThatWasDroppedBeforeItsEnd(t *testing.T) {
+	t.Parallel()
+	s, j, id := withUndrained(t, jobs.Limits{RepositoryBytes: 1})
+	state, _ := s.config.State.Store.(*fenceKeeper)
+	must(t, state.UpdateCluster(t.Context(), *state.fence.Load(), cluster, func(c *store.Cluster) error {
+		c.Tier = store.Tier{Ledger: c.Tier.Emptied(c.Epoch, "the keeper has been faster")}
+		return nil
+	}))
+	j.warnings <- attempt.Terminate
+	if _, err := j.wait(); err != nil || !j.mentions(id+" was dropped") {
+		t.Errorf("%v, or the job does not say that %s was dropped", err, id)
+	}
+}

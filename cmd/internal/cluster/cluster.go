@@ -22,6 +22,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 	"fermata/protocol/typed"
 )
 
@@ -251,6 +252,22 @@ func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, op
 	})
 }
 
+// drainBudget replaces the usual limit of a call that waits for a drain. The coordinator ends one that stalls.
+const drainBudget = 24 * time.Hour
+
+// allowForDrain returns the context for the deletion of a cluster. If that has to wait for a drain, it says so.
+func (o *operator) allowForDrain(ctx context.Context, conn *remote.Conn, cluster string) (context.Context, func()) {
+	brief, cancel := context.WithTimeout(ctx, mentionBudget)
+	defer cancel()
+	c, _ := conn.GetCluster(brief, &api.GetClusterRequest{Name: cluster}) // the deletion meets the error again
+	id := cmp.Or(c.GetTier().GetNewestId(), c.GetTier().GetDrainingId())
+	if id == "" || c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING {
+		return ctx, func() {}
+	}
+	o.Env.Notice("waiting for the drain of %s", text.Shown(id))
+	return context.WithTimeout(ctx, drainBudget)
+}
+
 func newClusterDeleteCommand(o *operator) *cobra.Command {
 	var force bool
 	c := &cobra.Command{
@@ -264,7 +281,9 @@ at most 20 s for the drain, and then deletes the cluster in any case.`,
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
 			return o.call(c.Context(), "delete cluster "+args[0], func(conn *remote.Conn) error {
-				reply, err := conn.DeleteCluster(c.Context(), &api.DeleteClusterRequest{Name: args[0], Force: force})
+				ctx, cancel := o.allowForDrain(c.Context(), conn, args[0])
+				defer cancel()
+				reply, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: args[0], Force: force})
 				if err != nil {
 					return err
 				}

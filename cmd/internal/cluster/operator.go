@@ -87,6 +87,10 @@ func (o *operator) follow(ctx context.Context, open func(context.Context) (grpc.
 			o.Env.Notice("warning: guest %s: %s", text.Shown(e.GetGuest()), text.Shown(e.GetText()))
 			return
 		}
+		if strings.HasPrefix(e.GetText(), api.GivesUpWork) { // likewise
+			o.Env.Notice("warning: %s", text.Shown(e.GetText()))
+			return
+		}
 		display.Event(e)
 	})
 	if err != nil {

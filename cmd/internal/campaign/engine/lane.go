@@ -79,12 +79,12 @@ func operate[R any](
 	})
 }
 
-// remove stops and deletes a cluster, if it exists. Its checkpoints stay.
+// remove stops and deletes a cluster, if it exists. Its stable checkpoints stay.
 func remove(ctx context.Context, op api.OperatorClient, cluster string) error {
 	err := operate(ctx, op.StopCluster, &api.StopClusterRequest{Name: cluster})
 	if err == nil {
 		err = patiently(ctx, func() error {
-			_, err := op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster})
+			_, err := op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster, Force: true})
 			return err
 		})
 	}
