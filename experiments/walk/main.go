@@ -58,7 +58,7 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.StringVar(&o.bundle, "bundle", "", "only write fermata and guest to this `directory`, for another machine")
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
-	without := flags.String("without", "", "`steps` to leave out, with commas")
+	without := flags.String("without", "", "`steps` to leave out, with commas: "+strings.Join(optionalSteps(), ", "))
 	asJSON, err = result.ParseFlags(flags, args, func() error {
 		o.Without = strings.FieldsFunc(*without, func(c rune) bool { return c == ',' })
 		return o.check()
@@ -71,6 +71,11 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	return o, asJSON, err
 }
 
+// optionalSteps leaves one step that always has something to do.
+func optionalSteps() []string {
+	return slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
+}
+
 func (o options) check() (err error) {
 	if min(o.seeds, o.Steps, o.parallel, o.Slow) < 1 || o.limit < 0 {
 		err = errors.New("-seeds, -steps, -parallel, -slow and -for must be positive")
@@ -78,7 +83,12 @@ func (o options) check() (err error) {
 	if o.Accel != "tcg" && o.Accel != "kvm" {
 		err = errors.Join(err, fmt.Errorf("-accel %s: want tcg or kvm", o.Accel))
 	}
-	optional := slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
+	for _, path := range []string{o.Fermata, o.Kernel} {
+		if info, statErr := os.Stat(path); path != "" && (statErr != nil || info.IsDir()) {
+			err = errors.Join(err, fmt.Errorf("%s is not a file; -fermata and -guest want the path of one", path))
+		}
+	}
+	optional := optionalSteps()
 	for _, name := range o.Without {
 		if !slices.Contains(optional, name) {
 			err = errors.Join(err, fmt.Errorf("-without %s: want some of %s", name, strings.Join(optional, ", ")))

@@ -88,13 +88,13 @@ func TestWalk_FindsWhatIsWrong(t *testing.T) {
 }
 
 func TestParse(t *testing.T) {
-	for _, line := range []string{"-steps 0", "-accel xen", "-without nothing", "-without checkpoint", "-for -1s"} {
+	for _, line := range []string{"-steps 0", "-accel xen", "-without nothing", "-without checkpoint", "-fermata /nope"} {
 		if _, _, err := parse(strings.Fields(line), io.Discard); err == nil {
 			t.Errorf("%s was accepted", line)
 		}
 	}
-	o, _, err := parse(strings.Fields("-seeds 9 -without prune,drain -fermata old"), io.Discard)
-	if want := " -fermata=old -without=prune,drain"; err != nil || o.repeat != want {
+	o, _, err := parse(strings.Fields("-seeds 9 -without prune,drain -fermata main.go"), io.Discard)
+	if want := " -fermata=main.go -without=prune,drain"; err != nil || o.repeat != want {
 		t.Errorf("a repetition gets %q, %v; want %q", o.repeat, err, want)
 	}
 }

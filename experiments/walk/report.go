@@ -58,9 +58,9 @@ func (r report) printSteps(w io.Writer) {
 	for i := range names {
 		tens, ones = tens+fmt.Sprint((i+1)/10), ones+fmt.Sprint((i+1)%10)
 	}
-	const row = "%2v %-16s %9v %6v %7v  %s\n"
-	fmt.Fprintf(w, row, "", "", "", "", "", tens)
-	fmt.Fprintf(w, row, "", "step", walker.Succeeded, walker.Failed, walker.Skipped, ones)
+	const row = "%2v %-16s %9v %7v %6v %7v  %s\n"
+	fmt.Fprintf(w, row, "", "", "", "", "", "", tens)
+	fmt.Fprintf(w, row, "", "step", walker.Succeeded, walker.Excused, walker.Failed, walker.Skipped, ones)
 	var pairs, overlaps int
 	for i, name := range names {
 		var marks []byte
@@ -69,7 +69,7 @@ func (r report) printSteps(w io.Writer) {
 			marks, pairs, overlaps = append(marks, ".>|#"[follows+2*beside]), pairs+follows, overlaps+beside
 		}
 		n := r.Outcomes[name]
-		fmt.Fprintf(w, row, i+1, name, n[walker.Succeeded], n[walker.Failed], n[walker.Skipped], marks)
+		fmt.Fprintf(w, row, i+1, name, n[walker.Succeeded], n[walker.Excused], n[walker.Failed], n[walker.Skipped], marks)
 	}
 	fmt.Fprintf(w, "\nThe step of a column has come after that of the row (>), beside it (|), or both (#).\n"+
 		"ordered pairs: %d of %d, and %d side by side\n", pairs, len(names)*len(names), overlaps)

@@ -19,7 +19,8 @@ func (m *Model) learnStamps(t Turn) {
 		add(member{b.Cluster, b.Guest}, b.Span, b.Done, 0)
 	}
 	// A restore may use a checkpoint of what an earlier one has restored.
-	for _, r := range slices.SortedFunc(slices.Values(t.Restores), func(a, b Restore) int { return a.From.Compare(b.From) }) {
+	byTime := func(a, b Restore) int { return a.From.Compare(b.From) }
+	for _, r := range slices.SortedFunc(slices.Values(t.Restores), byTime) {
 		for _, name := range m.guests {
 			var stamps []guest.Stamp
 			for _, c := range m.sources(t, r) {

@@ -17,7 +17,9 @@ func probe(second int64, a guest.Answer) []Probe {
 
 // taken returns a checkpoint whose epoch is the time of its cut.
 func taken(second int64, transient bool) Checkpoint {
-	return Checkpoint{ID: fmt.Sprint("w@", second), Cluster: "w", Epoch: uint64(second), Cut: at(second), Transient: transient}
+	return Checkpoint{
+		ID: fmt.Sprint("w@", second), Cluster: "w", Epoch: uint64(second), Cut: at(second), Transient: transient,
+	}
 }
 
 type change func(*Turn)

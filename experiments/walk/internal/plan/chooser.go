@@ -33,6 +33,7 @@ type Option struct {
 	Staple bool // no seed switches it off, because little can be found without it
 
 	Claims   bool // it takes the cluster for itself
+	Saves    bool // it makes a checkpoint
 	Reveals  bool // it relies on what earlier steps have left
 	Subjects uint // a bit for each part of the installation that it works on
 }
@@ -55,7 +56,7 @@ type Chooser struct {
 	options []Option
 	// The shares of work that are disturbed, and that overlap other work.
 	disturbed, overlapped float64
-	suspect               bool // the previous move was not plain work
+	sequels               []string // the next steps
 }
 
 // NewChooser switches a random part of the options off, and favours some of the rest. A few steps then meet each other
@@ -76,12 +77,10 @@ func NewChooser(seed uint64, options []Option) *Chooser {
 
 // Next returns the next move.
 func (c *Chooser) Next() Move {
-	// What a disturbed step has left behind shows only if something relies on it before the next checkpoint.
-	if c.suspect && c.rand.IntN(3) > 0 {
-		c.suspect = false
-		if step, ok := c.draw(func(o Option) int { return when(o.Reveals, 1) }); ok {
-			return Move{Step: step.Name, Seed: c.rand.Uint64(), Sequel: true}
-		}
+	if len(c.sequels) > 0 {
+		m := Move{Step: c.sequels[0], Seed: c.rand.Uint64(), Sequel: true}
+		c.sequels = c.sequels[1:]
+		return m
 	}
 	step, _ := c.draw(func(o Option) int {
 		return when(o.Role != Rider, 1) + when(o.Role == Work && !o.Reveals || o.Role == Solo, 2)
@@ -95,8 +94,20 @@ func (c *Chooser) Next() Move {
 	}
 	add(c.overlapped*float64(1+when(!step.Claims, 1)), Work)
 	add(c.disturbed/float64(1+len(m.Beside)), Fault, Rider)
-	c.suspect = len(m.Beside) > 0 || step.Role != Work
+	if len(m.Beside) > 0 || step.Role != Work {
+		c.planSequels(step)
+	}
 	return m
+}
+
+// planSequels follows up a disturbed step. What it has left behind shows only if something relies on it before the next
+// checkpoint.
+func (c *Chooser) planSequels(step Option) {
+	for _, i := range c.rand.Perm(len(c.options)) {
+		if o := c.options[i]; o.Reveals && c.rand.IntN(8) < 1+when(step.Saves, 5) {
+			c.sequels = append(c.sequels, o.Name)
+		}
+	}
 }
 
 // affinity says how much two steps have to do with each other.
@@ -105,7 +116,7 @@ func affinity(a, b Option) int {
 	case a.Claims && b.Claims, a.Name == b.Name: // one just refuses the other, or waits
 		return 1
 	case a.Subjects&b.Subjects != 0:
-		return 16
+		return 32
 	}
 	return 4
 }

@@ -8,7 +8,8 @@ import (
 
 var options = []Option{
 	{Name: "staple", Role: Work, Weight: 4, Staple: true}, {Name: "work", Role: Work, Weight: 4, Reveals: true},
-	{Name: "fault", Role: Fault, Weight: 2}, {Name: "rider", Role: Rider, Weight: 2}, {Name: "solo", Role: Solo, Weight: 1},
+	{Name: "fault", Role: Fault, Weight: 2}, {Name: "rider", Role: Rider, Weight: 2},
+	{Name: "solo", Role: Solo, Weight: 1},
 }
 
 func moves(seed uint64) (all []Move, off []string) {

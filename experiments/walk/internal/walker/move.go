@@ -62,8 +62,10 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 		outcome := Succeeded
 		if errors.Is(err, errSkipped) {
 			outcome = Skipped
-		} else if taken = append(taken, all[i].name); err != nil {
+		} else if taken = append(taken, all[i].name); unexcused(err) != nil {
 			outcome, failure = Failed, cmp.Or(failure, unexcused(err))
+		} else if err != nil {
+			outcome = Excused
 		}
 		w.tally.Outcomes.add(all[i].name, outcome, 1)
 		if all[i].role != plan.Work {
@@ -90,7 +92,7 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 
 // prepare gives a cluster the checkpoints that a step wants.
 func (a *act) prepare(wants traits) error {
-	if a.oneIn(5) {
+	if a.oneIn(8) {
 		wants &^= undrained
 	}
 	for range 2 { // the first transient checkpoint of a run becomes a stable one
@@ -127,7 +129,7 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 			if all[i].traits&leads == 0 && (all[i].traits&lasts == 0 || a.oneIn(3)) {
 				a.ready()
 				leading.Wait()
-				a.sleep(time.Duration(a.rand.Float64() * float64(usual)))
+				a.sleep(time.Duration((0.15 + 0.75*a.rand.Float64()) * float64(usual)))
 			}
 			errs[i] = all[i].run(a)
 		})
@@ -135,8 +137,8 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 	leading.Wait()
 	begun := time.Now()
 	errs[0] = all[0].run(&act{w, s, interruptible, rand.New(rand.NewPCG(seed, 1)), func() {}})
-	if errs[0] == nil && !s.shared {
-		w.took[all[0].name] = min(time.Since(begun), 2*usual)
+	if errs[0] == nil {
+		w.took[all[0].name] = min(time.Since(begun), usual*5/4)
 	}
 	s.failure = errs[0]
 	close(over)

@@ -17,7 +17,8 @@ import (
 
 // drawWork returns what the guests do between two moves.
 func drawWork(r *rand.Rand) guest.Work {
-	return plan.Pick(r, 0, guest.Scribble) | plan.Pick(r, 0, 0, guest.WriteDisks) | plan.Pick(r, 0, 0, 0, guest.Check)
+	return plan.Pick(r, 0, guest.Scribble) | plan.Pick(r, 0, 0, 0, guest.WriteDisks) |
+		plan.Pick(r, 0, 0, 0, guest.Check)
 }
 
 func (w *walker) nextStamp() (stamp guest.Stamp) {

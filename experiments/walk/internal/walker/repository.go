@@ -31,13 +31,13 @@ func (a *act) delete(id string) error {
 
 // keepRule chooses a rule for a cluster, or for all, and returns its flags.
 func (a *act) keepRule(cluster string) string {
-	rule := model.Rule{Cluster: cluster, KeepLast: plan.Pick(a.rand, 1, 1, 1, 2, 4), KeepLabelled: a.oneIn(2)}
+	rule := model.Rule{Cluster: cluster, KeepLast: plan.Pick(a.rand, 1, 1, 1, 1, 1, 2, 4), KeepLabelled: a.oneIn(2)}
 	a.note(func(t *turn) { t.Rules = append(t.Rules, rule) })
 	return fmt.Sprintf("--keep-last %d --keep-labelled=%t", rule.KeepLast, rule.KeepLabelled)
 }
 
 func (a *act) prune() error {
-	if a.oneIn(8) {
+	if a.oneIn(12) {
 		return a.run("repo prune --keep-last 1 --dry-run")
 	}
 	return a.run("repo prune %s", a.keepRule(""))

@@ -62,7 +62,7 @@ func sameRun(a, b *api.Cluster) bool {
 		func(a, b *api.GuestStatus) bool { return a.GetEpoch() == b.GetEpoch() })
 }
 
-// explainRuns checks that no recovery came without a cause, and notes those that a dead leader may have left unreported.
+// explainRuns checks that no recovery came without a cause, and notes those that a dead leader may not have reported.
 func (w *walker) explainRuns(before []*api.Cluster) error {
 	t := &w.turn
 	if slices.Contains(t.seen, history.Recovery+history.Done) && !t.mayFall {

@@ -10,7 +10,8 @@ import (
 )
 
 func (a *act) checkpointFlags() string {
-	return a.pick("", "", "", "--mode live", "--mode stop", "--audit", "--audit", "--full", "--cut barrier", "--label kept")
+	return a.pick("", "", "",
+		"--mode live", "--mode stop", "--audit", "--audit", "--full", "--cut barrier", "--label kept")
 }
 
 func (a *act) checkpoint() error { return a.take(a.checkpointFlags()) }

@@ -23,6 +23,7 @@ type traits int
 const (
 	staple    traits = 1 << iota // see plan.Option
 	claims                       // likewise
+	saves                        // likewise
 	reveals                      // likewise
 	tiered                       // needs tiers
 	saved                        // the cluster first gets a stable checkpoint, unless it has one
@@ -38,10 +39,10 @@ const (
 )
 
 var steps = []step{
-	{"checkpoint", plan.Work, 24, staple | claims | undrained | onRepo | onRound, roundPoints, (*act).checkpoint},
+	{"checkpoint", plan.Work, 32, saves | staple | claims | undrained | onRound, roundPoints, (*act).checkpoint},
 	{"background", plan.Work, 4, claims | onRepo, roundPoints, (*act).checkpointInBackground},
-	{"transient", plan.Work, 24, staple | tiered | claims | onTier, transientPoints, (*act).transient},
-	{"drain", plan.Work, 18, tiered | undrained | staple | onTier, drainPoints, (*act).drain},
+	{"transient", plan.Work, 24, saves | staple | tiered | claims | onTier, transientPoints, (*act).transient},
+	{"drain", plan.Work, 26, saves | tiered | undrained | staple | onTier, drainPoints, (*act).drain},
 	{"schedule", plan.Work, 6, 0, transientPoints, (*act).schedule},
 	{"trickle", plan.Work, 4, onRepo, nil, (*act).trickle},
 	{"retention", plan.Work, 3, 0, nil, (*act).retention},
@@ -104,13 +105,14 @@ func stepNamed(name string) step {
 	return steps[slices.IndexFunc(steps, func(s step) bool { return s.name == name })]
 }
 
-// options returns the steps that the settings allow.
+// options returns the steps that the settings and flags allow.
 func (w *walker) options() (all []plan.Option) {
 	for _, s := range steps {
-		if s.traits&tiered == 0 || w.Settings.TierMiB > 0 {
+		if (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),
 				Staple: s.traits&staple != 0, Claims: s.traits&claims != 0, Reveals: s.traits&reveals != 0,
+				Saves: s.traits&saves != 0,
 			})
 		}
 	}

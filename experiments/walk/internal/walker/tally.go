@@ -6,7 +6,8 @@ type Outcome string
 // The outcomes.
 const (
 	Succeeded Outcome = "succeeded"
-	Failed    Outcome = "failed"  // with an excuse, unless it ends the walk
+	Excused   Outcome = "excused" // it has failed, as it may
+	Failed    Outcome = "failed"  // that ends the walk
 	Skipped   Outcome = "skipped" // it had nothing to work on
 )
 

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -32,7 +31,7 @@ type Config struct {
 	Seed     uint64
 	Steps    int       // without those that are skipped
 	Until    time.Time // no step begins later; zero: no limit
-	Without  []string  // steps to skip
+	Without  []string  // steps to leave out
 	Settings plan.Settings
 	Script   []plan.Move // if set, replaces the moves of the seed
 }
@@ -56,7 +55,7 @@ type walker struct {
 	turn    turn                     // guarded by mu while steps run, like the following
 	tally   Tally                    // of this seed
 	stamp   guest.Stamp              // the latest
-	took    map[string]time.Duration // by step: its latest undisturbed run
+	took    map[string]time.Duration // by step: about how long it takes
 	named   int                      // branches and exports so far
 	checked map[string]bool          // incarnations of guests that have read all their data
 }
@@ -113,13 +112,8 @@ func (w *walker) walk(ctx context.Context) error {
 			return err
 		}
 	}
-	unwanted := func(name string) bool { return slices.Contains(w.Without, name) }
 	for w.Script == nil && w.tally.Moves < w.Steps && (w.Until.IsZero() || time.Now().Before(w.Until)) {
-		m := chooser.Next()
-		if m.Beside = slices.DeleteFunc(m.Beside, unwanted); unwanted(m.Step) {
-			continue
-		}
-		if err := w.move(ctx, m); err != nil {
+		if err := w.move(ctx, chooser.Next()); err != nil {
 			return err
 		}
 	}
