@@ -28,14 +28,17 @@ type start struct {
 
 // Start boots every guest of a cluster afresh. It first drains the last work of the guests before them.
 func (r *Runner) Start(ctx context.Context, req *api.StartClusterRequest, p Progress) (*api.Event, error) {
+	var undrained error
 	if !store.IsJobCluster(req.GetName()) { // a job that boots has given up its checkpoints
-		if err := r.drainLast(ctx, req.GetName(), false, p); ctx.Err() != nil {
+		if undrained = r.drainLast(ctx, req.GetName(), false, p); ctx.Err() != nil {
 			return nil, asked(ctx, ctx.Err())
-		} else if err != nil {
-			p(&api.Event{Step: string(store.Start), Text: api.GivesUpWork + text.OneLine(err)})
 		}
 	}
-	return r.doOnce(ctx, store.Start, req.GetName(), req.GetRequestId(), r.starting(req, p))
+	result, err := r.doOnce(ctx, store.Start, req.GetName(), req.GetRequestId(), r.starting(req, p))
+	if err == nil && undrained != nil { // a start that fails keeps them
+		p(&api.Event{Step: string(store.Start), Text: api.GivesUpWork + text.OneLine(undrained)})
+	}
+	return result, err
 }
 
 func (r *Runner) starting(req *api.StartClusterRequest, p Progress) *start {

@@ -83,6 +83,10 @@ func (r *rig) drainDropped() {
 // startWithout starts the cluster, which must warn that it gives up a checkpoint.
 func (r *rig) startWithout(id string) {
 	var said strings.Builder
+	err := r.Command(r.Context(), &said, nil, "cluster", "start", r.cluster, "--on", "g1=nowhere")
+	if err == nil || strings.Contains(said.String(), "gives up") || strings.Contains(said.String(), id+", use") {
+		r.Errorf("a start that must fail and keep %s: %v, %q", id, err, said.String())
+	}
 	r.check(r.Command(r.Context(), &said, nil, "cluster", "start", r.cluster, "--on", "g1=n1"))
 	if !regexp.MustCompile("warning: the start gives up .*" + id).MatchString(said.String()) {
 		r.Errorf("no warning about %s in %q", id, said.String())

@@ -213,6 +213,11 @@ func (o *operator) mentionCheckpoints(ctx context.Context, conn *remote.Conn, cl
 		return
 	}
 	newest := slices.MaxFunc(reply.GetCheckpoints(), func(a, b *api.Checkpoint) int { return cmp.Compare(a.GetEpoch(), b.GetEpoch()) })
+	if newest.GetLevel() == api.LevelTransient {
+		o.Env.Notice("the guests boot from scratch; the newest checkpoint, %s, stays only if it can be drained first",
+			newest.GetId())
+		return
+	}
 	o.Env.Notice("the guests boot from scratch; to continue from the newest checkpoint, %s, use \"fermata restart %s\" instead",
 		newest.GetId(), cluster)
 }
