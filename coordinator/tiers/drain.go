@@ -45,7 +45,8 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 	}
 	wanted, _ := asked.Tier.Newest()
 	runs := asked.State == api.ClusterState_CLUSTER_STATE_RUNNING
-	if by == history.Automatic && runs && asked.Tier.Draining.Epoch != 0 {
+	completes := by == history.Automatic && runs && asked.Tier.Draining.Epoch != 0
+	if completes {
 		wanted = asked.Tier.Draining // the schedule decides about the next one
 	}
 	if wanted.Epoch = max(wanted.Epoch, asked.Tier.Draining.Epoch); wanted.Epoch == 0 {
@@ -62,6 +63,9 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 		return nil, err
 	}
 	defer end()
+	if now, err := t.Store.Outline(ctx, cluster); err == nil && completes && now.Tier.Draining.Epoch != wanted.Epoch {
+		return t.newestStable(ctx, cluster, wanted.Epoch) // whoever had the turn has ended it
+	}
 	for {
 		done, err := t.drainNext(ctx, cluster, by, progress)
 		if errors.Is(err, ErrNothing) { // somebody else has been faster

@@ -133,7 +133,7 @@ func (r *rig) fetchAgain() {
 }
 
 func (r *rig) pruneAfterDrain() {
-	r.direct()
+	base := r.direct()
 	r.transient()
 	release, result := r.holdAt(failpoint.CoordinatorBeforeDrain, "n1", "checkpoints", "drain")
 	newest := r.transient()
@@ -141,6 +141,9 @@ func (r *rig) pruneAfterDrain() {
 	_, err := result()
 	r.check(err)
 	r.must(nil, "repo", "prune", "--keep-last", "1")
+	if !slices.Contains(r.checkpointIDs(), base) {
+		r.Errorf("the prune has deleted %s, on which %s builds", base, newest)
+	}
 	r.rollBackTo(newest)
 	last := r.direct()
 	r.must(nil, "repo", "prune", "--keep-last", "1")
