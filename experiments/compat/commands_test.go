@@ -36,7 +36,7 @@ func TestCommands_AreKept(t *testing.T) {
 		}
 		for line := range strings.Lines(string(output(t, "", old, slices.Concat([]string{"__complete"}, command,
 			[]string{""})...))) {
-			if name, _, described := strings.Cut(line, "\t"); described && name != "help" {
+			if name, _, described := strings.Cut(line, "\t"); described && name != "help" && name[0] != '-' {
 				compare(append(slices.Clone(command), name)...)
 			}
 		}
