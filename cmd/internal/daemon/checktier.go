@@ -36,6 +36,12 @@ func (c *checks) tier(f config.Agent) {
 			"%s is on the file system of the repository, and would hang with it", t.Dir)})
 	}
 	found := fmt.Sprintf("%s in %s, failure group %s", render.Bytes(t.SizeMiB<<20), t.Dir, cmp.Or(t.FailureGroup, f.Name))
+	switch {
+	case st.Type != unix.TMPFS_MAGIC:
+		found += "; not on a tmpfs"
+	case sameFileSystem(t.Dir, doctor.Existing(f.MemoryDir)):
+		found += "; shares the tmpfs of memory_dir"
+	}
 	c.add("tier", found, problems...)
 }
 
