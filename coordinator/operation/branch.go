@@ -32,7 +32,7 @@ func (r *Runner) Branch(ctx context.Context, req *api.BranchRequest, p Progress)
 	}
 	result, err := r.doOnce(ctx, store.Restart, b.cluster, req.GetRequestId(), b)
 	if end(); err != nil {
-		return nil, err
+		return nil, r.explainMissing(ctx, b.search.cluster, b.search.named, err)
 	}
 	if result, err = b.arrive(ctx, result); err != nil {
 		return nil, errors.Join(err, b.forget())

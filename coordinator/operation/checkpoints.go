@@ -34,7 +34,7 @@ func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Pro
 		return history.Result{Text: fmt.Sprintf("%s: %d damaged objects", id, len(report.GetDamage())), Checkpoint: id}, asked(ctx, err)
 	})
 	if err != nil {
-		return nil, err
+		return nil, r.explainMissing(ctx, cluster, epoch, err)
 	}
 	if all := report.GetDamage(); len(all) > 0 {
 		r.History.Record(&api.HistoryEntry{Kind: history.Damage, Cluster: cluster, Text: fmt.Sprintf("%s: %s: %s", id, all[0].GetObject(), all[0].GetReason())})

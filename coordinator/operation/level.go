@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/coordinator/spec"
@@ -67,7 +69,7 @@ func (r *Runner) doomed(c store.Cluster) uint64 {
 
 // lostWork returns for how long the guests have run beyond a checkpoint, at most. They may have begun from it. An
 // operator's restart reports that only if the cluster has transient checkpoints.
-func (s *search) lostWork(taken, now time.Time) time.Duration {
+func (s *search) lostWork(epoch uint64, taken, now time.Time) time.Duration {
 	c := s.record
 	if !s.up.Automatic && (len(c.Tier.Partners) == 0 || c.Lineage.Begun.IsZero()) {
 		return 0
@@ -75,7 +77,36 @@ func (s *search) lostWork(taken, now time.Time) time.Duration {
 	if c.Recovery.Phase != store.Healthy {
 		now = c.Recovery.Noticed
 	}
+	if epoch < c.Lineage.Origin { // the work of earlier incarnations is lost, too
+		return max(now.Sub(taken), 0)
+	}
 	return max(min(now.Sub(taken), now.Sub(c.Lineage.Begun)), 0)
+}
+
+// givenUp returns a warning if a restart from the checkpoint that an operator has named drops transient ones.
+func (s *search) givenUp() []string {
+	var ids []string
+	for _, epoch := range slices.Sorted(maps.Keys(s.transient)) {
+		if s.named != 0 && epoch > s.named {
+			ids = append(ids, manifest.Round{Cluster: s.cluster, Epoch: epoch}.String())
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	return []string{"this gives up transient checkpoints that were not drained: " + strings.Join(ids, ", ")}
+}
+
+// explainMissing adds a hint to an error that has not found a checkpoint in the repository, because it is transient.
+func (r *Runner) explainMissing(ctx context.Context, cluster string, epoch uint64, err error) error {
+	if fault.ClassOf(err) != fault.NotFound {
+		return err
+	}
+	c, _ := r.Store.Outline(ctx, cluster) // without it, there is no hint
+	if _, transient := c.Tier.Find(epoch); transient {
+		return fault.WithHint(err, "it is transient; make the newest one stable with fermata checkpoints drain "+cluster)
+	}
+	return err
 }
 
 // releaseStable makes sure that no transient checkpoint needs a stable one that is about to be deleted.
@@ -84,9 +115,14 @@ func (r *Runner) releaseStable(ctx context.Context, cluster string, epoch uint64
 	if err == nil && !c.Tier.Retains(epoch) {
 		return nil
 	}
+	id := manifest.Round{Cluster: cluster, Epoch: epoch}
+	if _, transient := c.Tier.Find(epoch); !transient && c.Tier.Needs(epoch) {
+		if all, err := r.Archive.Epochs(ctx, cluster); err == nil && !slices.Contains(all, epoch) {
+			return fault.New(fault.NotFound, "checkpoint %s: not found", id)
+		}
+	}
 	err = r.Term.Surely(ctx, func(ctx context.Context) error {
 		return r.Store.UpdateCluster(ctx, r.Term.Fence(), cluster, func(c *store.Cluster) error {
-			id := manifest.Round{Cluster: cluster, Epoch: epoch}
 			if _, transient := c.Tier.Find(epoch); transient {
 				return fault.New(fault.Invalid, "checkpoint %s is transient; newer ones replace it by themselves", id)
 			}

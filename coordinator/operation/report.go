@@ -12,8 +12,9 @@ import (
 func (r *restart) report(src *source) *api.RestartReport {
 	report := &api.RestartReport{
 		CheckpointId: src.From.String(), DryRun: r.req.GetDryRun(),
-		Skipped: r.search.skipped, Plan: assignments(src), NotEnded: r.up.NotEnded, Warnings: src.Notes,
-		LostWorkMs: uint64(r.search.lostWork(src.taken, r.begun).Milliseconds()),
+		Skipped: r.search.skipped, Plan: assignments(src), NotEnded: r.up.NotEnded,
+		Warnings:   append(r.search.givenUp(), src.Notes...),
+		LostWorkMs: uint64(r.search.lostWork(src.From.Epoch, src.taken, r.begun).Milliseconds()),
 	}
 	if src.Base != 0 {
 		report.Level = api.LevelTransient

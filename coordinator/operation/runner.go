@@ -147,6 +147,9 @@ func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operat
 			ran = true
 			result, err = o.run(ctx)
 		}
+		if kind == store.Checkpoint {
+			err = cutShort(ctx, err)
+		}
 		if err == nil && r.Tiers != nil && (kind == store.Start || kind == store.Restart) {
 			_ = r.Tiers.Announce(ctx, cluster) // otherwise the keeper does
 		}
@@ -336,6 +339,14 @@ func asked(ctx context.Context, err error) error {
 		return fault.Wrap(fault.Unknown, cause, "")
 	}
 	return fault.Wrap(fault.Aborted, cause, "cancelled")
+}
+
+// cutShort keeps an operator's cancellation from looking like a failure of the store or the repository.
+func cutShort(ctx context.Context, err error) error {
+	if fault.ClassOf(err) == fault.Unavailable && fault.ClassOf(context.Cause(ctx)) == fault.Aborted {
+		return asked(ctx, err)
+	}
+	return err
 }
 
 // result returns the final event of an operation whose result is the cluster.

@@ -36,6 +36,7 @@ func TestTier_KeepsWork(t *testing.T) {
 	r.part("prune", (*rig).pruneAfterDrain)
 	r.part("damaged base", (*rig).damageBase)
 	r.part("label", (*rig).keepLabelled)
+	r.part("reports", (*rig).tellTheTruth)
 	r.part("left behind", (*rig).leaveBehind)
 	r.part("etcd restored", (*rig).restoreEtcd)
 	r.part("rollback after etcd", (*rig).rollBackForgotten)

@@ -224,8 +224,11 @@ func (o *operator) mentionCheckpoints(ctx context.Context, conn *remote.Conn, cl
 
 func newClusterStopCommand(o *operator) *cobra.Command {
 	return o.Confirms(o.Follows(&cobra.Command{
-		Use:               "stop CLUSTER",
-		Short:             "Stop every guest of a cluster and keep its checkpoints",
+		Use:   "stop CLUSTER",
+		Short: "Stop every guest of a cluster and keep its checkpoints",
+		Long: `Stop every guest of a cluster and keep its checkpoints. Its newest transient
+checkpoint is drained afterwards. Before you power nodes off, see in
+"fermata cluster show" that nothing is left to drain.`,
 		Example:           "  fermata cluster stop demo",
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
