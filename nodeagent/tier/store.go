@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/hashicorp/go-hclog"
+	"golang.org/x/sys/unix"
 
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
@@ -180,9 +181,13 @@ func (s *Store) forget(id pack.ID) {
 	delete(s.packs, id)
 }
 
+// remove deletes a file even while another directory covers the tier. Callers hold naming.
 func (s *Store) remove(name string) {
-	if err := os.Remove(filepath.Join(s.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Log.Warn("cannot remove a file of the tier", "error", err)
+	if s.held == nil { // the next load finds the file
+		return
+	}
+	if err := unix.Unlinkat(int(s.held.Fd()), name, 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.cfg.Log.Warn("cannot remove a file of the tier", "file", name, "error", err)
 	}
 }
 
