@@ -53,7 +53,7 @@ func Draw(seed uint64) Settings {
 		Encrypt:        r.IntN(3) == 0,
 		CaptureMiB:     Pick(r, 8, 16, 256),
 		Compression:    Pick(r, "s2", "s2", "zstd", "none"),
-		StorageMiBPerS: Pick(r, 0, 4, 16),
+		StorageMiBPerS: Pick(r, 0, 4, 4, 16),
 		LazyMiBPerS:    Pick(r, 0, 1, 4),
 		Guests:         Pick(r, 2, 2, 2, 2, 3),
 		GuestMiB:       Pick(r, 16, 16, 24),

@@ -35,12 +35,9 @@ func (a *act) failAtPoint() error {
 	if len(a.first.points) == 0 {
 		return errSkipped
 	}
-	point, node := plan.Pick(a.rand, a.first.points...), a.guest().GetNode()
-	h := a.rig.Head
-	for _, n := range a.rig.Nodes {
-		if n.Name == node && strings.HasPrefix(string(point), "nodeagent/") {
-			h = n
-		}
+	point, h := plan.Pick(a.rand, a.first.points...), a.busyNode()
+	if strings.HasPrefix(string(point), "coordinator/") {
+		h = a.rig.Head
 	}
 	held := a.rig.Path(a.newName("held"))
 	armed := fmt.Sprintf("%s=%s@1", point, a.pick("error", "error", "kill", "hold("+held+")"))

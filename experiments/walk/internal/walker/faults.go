@@ -1,7 +1,9 @@
 package walker
 
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"fermata/experiments/walk/internal/model"
@@ -10,6 +12,12 @@ import (
 )
 
 func (a *act) node() *rig.Host { return plan.Pick(a.rand, a.rig.Nodes...) }
+
+// busyNode chooses a node with a guest of the cluster.
+func (a *act) busyNode() *rig.Host {
+	name := a.guest().GetNode()
+	return a.rig.Nodes[slices.IndexFunc(a.rig.Nodes, func(n *rig.Host) bool { return n.Name == name })]
+}
 
 func (a *act) host() *rig.Host { return plan.Pick(a.rand, a.rig.Hosts()...) }
 
@@ -51,12 +59,21 @@ func (a *act) away(h *rig.Host, why string) {
 	a.note(func(t *turn) { t.Away = append(t.Away, h.Name) })
 }
 
+// cancel presses Ctrl-C, often while the step waits for a node. By the clock alone, it would rarely hit a short phase.
 func (a *act) cancel() error {
-	if a.isOver() {
-		return errSkipped
+	thaw, delay := func() error { return nil }, a.moment()
+	if !a.oneIn(3) {
+		h := a.busyNode()
+		a.away(h, "hangs until Ctrl-C")
+		thaw, delay = h.Freeze(), a.usual
+	}
+	a.ready()
+	if a.sleep(delay); a.isOver() {
+		return cmp.Or(thaw(), errSkipped)
 	}
 	a.interrupt()
-	return nil
+	a.sleep(a.usual / 2)
+	return thaw()
 }
 
 // kill kills the processes with a role on one host that has any.

@@ -22,6 +22,7 @@ type scene struct {
 	shared  bool // the move has several steps, so any of them may fail
 
 	first     step
+	usual     time.Duration   // about how long it takes
 	interrupt func()          // presses Ctrl-C on the first step
 	over      <-chan struct{} // closed when that has ended
 	failure   error           // its result, from then on
@@ -97,10 +98,12 @@ func (a *act) prepare(wants traits) error {
 	}
 	for range 2 { // the first transient checkpoint of a run becomes a stable one
 		var err error
-		switch stable := len(a.stable()); {
-		case wants&saved != 0 && stable == 0:
+		since := a.clusterNamed(a.cluster).GetGuests()[0].GetEpoch()
+		fresh := func(c model.Checkpoint) bool { return c.Transient && c.Epoch > since }
+		switch {
+		case wants&saved != 0 && len(a.stable()) == 0:
 			err = a.take()
-		case wants&undrained != 0 && a.Settings.TierMiB > 0 && stable == len(a.model.Checkpoints(a.cluster)):
+		case wants&undrained != 0 && a.Settings.TierMiB > 0 && !slices.ContainsFunc(a.model.Checkpoints(a.cluster), fresh):
 			err = a.take("--transient")
 		default:
 			return nil
@@ -118,7 +121,7 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 	defer interrupt()
 	over := make(chan struct{})
 	s := &scene{cluster: cluster, shared: len(all) > 1, first: all[0], interrupt: interrupt, over: over}
-	usual := cmp.Or(w.took[all[0].name], 200*time.Millisecond)
+	s.usual = cmp.Or(w.took[all[0].name], 200*time.Millisecond)
 	errs := make([]error, len(all))
 	var leading, beside sync.WaitGroup
 	leading.Add(len(all) - 1)
@@ -129,7 +132,9 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 			if all[i].traits&leads == 0 && (all[i].traits&lasts == 0 || a.oneIn(3)) {
 				a.ready()
 				leading.Wait()
-				a.sleep(time.Duration((0.15 + 0.75*a.rand.Float64()) * float64(usual)))
+				if all[i].role != plan.Work || a.oneIn(2) { // a command needs time to start, like the first
+					a.sleep(a.moment())
+				}
 			}
 			errs[i] = all[i].run(a)
 		})
@@ -138,12 +143,17 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 	begun := time.Now()
 	errs[0] = all[0].run(&act{w, s, interruptible, rand.New(rand.NewPCG(seed, 1)), func() {}})
 	if errs[0] == nil {
-		w.took[all[0].name] = min(time.Since(begun), usual*5/4)
+		w.took[all[0].name] = min(time.Since(begun), s.usual*5/4)
 	}
 	s.failure = errs[0]
 	close(over)
 	beside.Wait()
 	return errs
+}
+
+// moment chooses a time within the first step.
+func (a *act) moment() time.Duration {
+	return time.Duration((0.1 + 0.8*a.rand.Float64()) * float64(a.usual))
 }
 
 // sleep waits, but not beyond the end of the first step.

@@ -17,7 +17,7 @@ import (
 
 // drawWork returns what the guests do between two moves.
 func drawWork(r *rand.Rand) guest.Work {
-	return plan.Pick(r, 0, guest.Scribble) | plan.Pick(r, 0, 0, 0, guest.WriteDisks) |
+	return plan.Pick(r, 0, guest.Scribble, guest.Scribble, guest.Scribble) | plan.Pick(r, 0, 0, 0, guest.WriteDisks) |
 		plan.Pick(r, 0, 0, 0, guest.Check)
 }
 

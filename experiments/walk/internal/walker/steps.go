@@ -71,7 +71,7 @@ var steps = []step{
 	{"inject-reset", plan.Work, 3, lasts, nil, (*act).injectReset},
 	{"guest-crash", plan.Solo, 2, 0, nil, (*act).crashGuest},
 
-	{"cancel", plan.Rider, 24, staple | onRound, nil, (*act).cancel},
+	{"cancel", plan.Rider, 24, staple | leads | onRound, nil, (*act).cancel},
 	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
 	{"kill-coordinator", plan.Fault, 2, 0, nil, kill(rig.Coordinator)},
 	{"kill-agent", plan.Fault, 4, 0, nil, kill(rig.Agent)},

@@ -35,8 +35,8 @@ void pages_start(u32 top) {
 void pages_tick(void) { change(hot + draw() % HOT, draw() % 8 ? draw() : 0); }
 
 void pages_scribble(void) {
-	u32 at = draw() % count, zeros = draw() % 3 == 0;
-	for (u32 n = draw() % (zeros ? 1024 : 256); n--;) change(at + n, zeros ? 0 : draw());
+	u32 at = draw() % count, zeros = draw() % 4 == 0;
+	for (u32 n = draw() % (zeros ? 1024 : 640); n--;) change(at + n, zeros ? 0 : draw());
 	for (u32 n = draw() % 3; n--;) change(draw(), draw());
 	hot = draw() % count;
 }
