@@ -26,7 +26,8 @@ func automatic(kind, cluster string) *api.Operation {
 // On error: the class is busy if the restart has to wait for its turn, or if the cluster has changed.
 func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 	holds := func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending }
-	if err := r.awaitCertainty(ctx, failed.Name, holds); err != nil {
+	damaged, err := r.awaitCertainty(ctx, failed.Name, holds)
+	if err != nil {
 		return err
 	}
 	o, err := r.restarting(&api.RestartRequest{Cluster: failed.Name, Rollback: true, Memory: api.MemoryLoading_MEMORY_LOADING_AUTO}, quiet)
@@ -35,7 +36,7 @@ func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 	}
 	o.up.Automatic, o.up.FallsBack, o.search.doomed = true, fallsBack(failed), r.doomed(failed)
 	result, err := r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
-		restart: o, holds: holds,
+		restart: o, holds: holds, damaged: damaged,
 	})
 	if err == nil {
 		_, err = o.arrive(ctx, result)
@@ -47,8 +48,9 @@ func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
 // stopped or restarted the cluster in between.
 type conditional struct {
 	*restart
-	holds func(store.Cluster) bool // reports whether the decision is still right
-	on    map[string]string        // node of each guest; nil: only pinned guests stay
+	holds   func(store.Cluster) bool // reports whether the decision is still right
+	on      map[string]string        // node of each guest; nil: only pinned guests stay
+	damaged bool                     // the damage that nodes report has been confirmed
 
 	found store.Cluster // set by plan
 }
@@ -71,7 +73,8 @@ func (o *conditional) plan(ctx context.Context) error {
 	if err := o.confirm(ctx); err != nil {
 		return err
 	}
-	if f, _ := recovery.Observe(o.found, o.up.Seen, o.Nodes.Lost); f.Causes == 0 {
+	// The nodes may also have answered with damage that their registrations did not show yet.
+	if f, _ := recovery.Observe(o.found, o.up.Seen, o.Nodes.Lost); f.Causes == 0 || onlySuspected(f, s) && !o.damaged {
 		return fault.New(fault.Busy, "the failure of cluster %s may be over", o.cluster)
 	}
 	return nil

@@ -52,10 +52,12 @@ func (r *Runner) confirms(ctx context.Context, s *suspicion, from manifest.Round
 // awaitCertainty holds a recovery back while its only cause is damage that has not been confirmed.
 //
 // On error: the class is busy if the cluster or its failure has changed meanwhile.
-func (r *Runner) awaitCertainty(ctx context.Context, cluster string, holds func(store.Cluster) bool) error {
+func (r *Runner) awaitCertainty(
+	ctx context.Context, cluster string, holds func(store.Cluster) bool,
+) (confirmed bool, _ error) {
 	var doubt suspicion
 	told := false
-	return wait.Until(ctx, firstDoubt/4, func() (bool, error) {
+	err := wait.Until(ctx, firstDoubt/4, func() (bool, error) {
 		c, err := r.Store.Cluster(ctx, cluster)
 		if err != nil {
 			return false, err
@@ -74,6 +76,7 @@ func (r *Runner) awaitCertainty(ctx context.Context, cluster string, holds func(
 			}
 		}
 		if _, transient := c.Tier.Find(c.Lineage.Origin); r.confirms(ctx, &doubt, from, transient, quiet) {
+			confirmed = true
 			return true, nil
 		}
 		if !told && doubt.finding != "" {
@@ -82,6 +85,7 @@ func (r *Runner) awaitCertainty(ctx context.Context, cluster string, holds func(
 		}
 		return false, nil
 	})
+	return confirmed, err
 }
 
 // suspected returns what the nodes report about a cluster, if its policy would recover it for nothing but damage.
@@ -95,8 +99,12 @@ func (r *Runner) suspected(ctx context.Context, c store.Cluster) (report string,
 		return "", err
 	}
 	f, _ := recovery.Observe(c, inventory.Registered(infos), r.Nodes.Lost)
-	if f.Suspected == 0 || f.Causes&s.Policies.Recovery.On != f.Suspected {
+	if !onlySuspected(f, s) {
 		return "", nil
 	}
 	return f.Text, nil
+}
+
+func onlySuspected(f recovery.Failure, s *spec.Spec) bool {
+	return f.Suspected != 0 && f.Causes&s.Policies.Recovery.On == f.Suspected
 }
