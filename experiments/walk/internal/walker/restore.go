@@ -66,7 +66,7 @@ func (a *act) restoreBy(line, source string, clusters ...string) error {
 		}
 		for _, load := range r.Loads {
 			a.saw("ways of loading", load.Way)
-			// QEMU compares virtio rings with their devices. The guest is then right only because it has got a new QEMU.
+			// Some devices check memory when they are loaded. The guest is right only because it has got a new QEMU.
 			if strings.Contains(load.Reason, "QEMU cannot load the state") {
 				return model.WrongData.Found("QEMU has refused what a rollback in place has put back: %s", load.Reason)
 			}
