@@ -195,6 +195,12 @@ var tables = map[string]table{
 		{"with findings", only("findings=*", count)},
 		{"longest silence, s", largest("silence_s")},
 	}},
+	"soak": {result: "soak", command: "soak -for 97m -rate 3", columns: []column{
+		{"minutes", sum("minutes")},
+		{"checkpoints", sum("checkpoints")},
+		{"faults", sum("faults")},
+		{"slowest recovery, s", largest("slowest_s")},
+	}},
 	"sim": {result: "sim", command: "sim", columns: []column{
 		{"seeds", only("bug=", largest("seeds"))},
 		{"steps", sum("steps")},
