@@ -48,13 +48,14 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	}
 	w.subject = cluster
 	all := []step{stepNamed(m.Step)}
+	wants := all[0].traits
 	for _, name := range m.Beside {
-		all = append(all, stepNamed(name))
+		all, wants = append(all, stepNamed(name)), wants|stepNamed(name).traits
 	}
 	w.log("STEP %d on %s: %s", w.tally.Moves+1, cluster, m)
 	a := w.alone(ctx, cluster)
 	a.rand = rand.New(rand.NewPCG(r.Uint64(), 0))
-	if err := cmp.Or(a.endSchedule(), a.prepare(all[0].traits)); err != nil {
+	if err := cmp.Or(a.endSchedule(), a.prepare(wants)); err != nil {
 		return err
 	}
 	var taken []string
@@ -91,7 +92,7 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	return nil
 }
 
-// prepare gives a cluster the checkpoints that a step wants.
+// prepare gives a cluster the checkpoints that the steps of a move want.
 func (a *act) prepare(wants traits) error {
 	if a.oneIn(8) {
 		wants &^= undrained
