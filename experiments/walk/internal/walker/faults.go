@@ -176,8 +176,12 @@ func (a *act) restoreEtcd() error {
 	if err := resume(a.rig.SaveEtcd(a.ctx)); err != nil {
 		return err
 	}
+	level := "--transient"
+	if a.Settings.TierMiB == 0 {
+		level = ""
+	}
 	for range plan.Pick(a.rand, 1, maxRepeats+4) {
-		if err := a.take("--transient"); err != nil {
+		if err := a.take(level); err != nil {
 			return err
 		}
 	}
@@ -189,5 +193,5 @@ func (a *act) restoreEtcd() error {
 	if err := resume(err); err != nil {
 		return err
 	}
-	return a.take(a.pick("", "--transient"))
+	return a.take(a.pick("", level))
 }
