@@ -3,8 +3,8 @@ package admission_test
 import (
 	"testing"
 
+	"fermata/internal/descriptortest"
 	"fermata/nodeagent/admission"
-	"fermata/vmm/descriptor/descriptortest"
 	"fermata/vmm/qemu"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/internal/descriptortest"
 	"fermata/nodeagent/fencer"
-	"fermata/vmm/descriptor/descriptortest"
 	"fermata/vmm/process"
 )
 

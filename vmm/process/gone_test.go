@@ -6,8 +6,8 @@ import (
 	"os"
 	"testing"
 
+	"fermata/internal/descriptortest"
 	"fermata/vmm"
-	"fermata/vmm/descriptor/descriptortest"
 )
 
 func TestIdentify_UnreadableIsNotGone(t *testing.T) {
