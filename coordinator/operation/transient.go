@@ -87,7 +87,7 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 		return nil, err
 	}
 	if ledger.Base < c.cluster.Since {
-		return nil, fallThrough{errors.New("the guests have no stable checkpoint to build on, as after each start or rollback")}
+		return nil, fallThrough{errors.New("the guests have no stable checkpoint to build on, as after a start or rollback")}
 	}
 	if !c.routine && c.baseIsDamaged(ctx) {
 		return nil, fallThrough{errors.New("the stable checkpoint to build on is damaged")}
