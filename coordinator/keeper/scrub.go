@@ -10,9 +10,9 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/imageio/scrub"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 // Verification says how the leader verifies the repository. The zero value never does.
@@ -74,8 +74,8 @@ func (k *Keeper) scrub(a *archive.Archive, part, parts int) {
 		}
 		k.recordDamage(report)
 		return history.Result{Text: fmt.Sprintf("part %d of %d: %s, %d bytes read, %s", part, parts,
-			text.Count(report.Checkpoints, "checkpoint"), report.Bytes,
-			text.Count(len(report.Damage), "damaged object"))}, err
+			plural.Count(report.Checkpoints, "checkpoint"), report.Bytes,
+			plural.Count(len(report.Damage), "damaged object"))}, err
 	})
 	if err != nil && k.ctx.Err() == nil {
 		k.Logger.Error("cannot verify the repository", "error", err)

@@ -7,8 +7,8 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/term"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 // stepVerify is the only step of a verification in progress events.
@@ -32,7 +32,7 @@ func (r *Runner) Verify(ctx context.Context, cluster string, epoch uint64, p Pro
 	var report *api.VerifyReport
 	err = r.History.Run(ctx, &api.Operation{Kind: history.Verify, Cluster: cluster}, func(ctx context.Context) (_ history.Result, err error) {
 		report, err = r.Archive.Verify(ctx, cluster, epoch, p.verified)
-		found := text.Count(len(report.GetDamage()), "damaged object")
+		found := plural.Count(len(report.GetDamage()), "damaged object")
 		return history.Result{Text: fmt.Sprintf("%s: %s", id, found), Checkpoint: id}, asked(ctx, err)
 	})
 	if err != nil {

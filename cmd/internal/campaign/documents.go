@@ -12,6 +12,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/render"
+	"fermata/internal/plural"
 	"fermata/protocol/text"
 )
 
@@ -72,7 +73,7 @@ func (s summary) WriteTable(w io.Writer) error {
 		}
 	}
 	p.line("%s of %s from %s: %s",
-		text.Count(s.Trials(), "trial"), text.Count(len(s.Plans), "plan"), s.Checkpoint, counts(s.Tally))
+		plural.Count(s.Trials(), "trial"), plural.Count(len(s.Plans), "plan"), s.Checkpoint, counts(s.Tally))
 	if !s.Complete {
 		p.line("Some plans still lack trials.")
 	}
@@ -88,7 +89,7 @@ type shrunk struct{ outcome.Shrunk }
 func (s shrunk) WriteTable(w io.Writer) error {
 	var p page
 	p.line("Trial %d had: %s", s.Trial, engine.Faults(s.Before))
-	p.line("After %s, this remains:", text.Count(s.Trials, "trial"))
+	p.line("After %s, this remains:", plural.Count(s.Trials, "trial"))
 	p.line("")
 	for line := range strings.Lines(s.YAML) {
 		p.line("  %s", strings.TrimSuffix(line, "\n"))
@@ -100,7 +101,7 @@ func (s shrunk) WriteTable(w io.Writer) error {
 	if !s.Minimal {
 		p.line("The budget is spent; the same command continues the search.")
 	}
-	p.line("It has failed in %d of %s. To repeat it:", s.Plan.Failed, text.Count(s.Plan.Trials(), "further trial"))
+	p.line("It has failed in %d of %s. To repeat it:", s.Plan.Failed, plural.Count(s.Plan.Trials(), "further trial"))
 	p.line("  %s", s.Plan.Command)
 	return p.print(w)
 }
@@ -150,7 +151,7 @@ func (v preview) WriteTable(w io.Writer) error {
 		rows.Add(plan.Number, plan.Name, strings.Join(plan.Faults, "; "))
 	}
 	p.table(rows)
-	p.line("Campaign %s has %s and at least %s.", v.Name, text.Count(v.Plans, "plan"), text.Count(v.Trials, "trial"))
+	p.line("Campaign %s has %s and at least %s.", v.Name, plural.Count(v.Plans, "plan"), plural.Count(v.Trials, "trial"))
 	return p.print(w)
 }
 
@@ -163,6 +164,6 @@ type cleaned struct {
 // WriteTable implements render.Document.
 func (c cleaned) WriteTable(w io.Writer) error {
 	var p page
-	p.line("Deleted %s and the results in %s.", text.Count(len(c.Checkpoints), "checkpoint"), c.Directory)
+	p.line("Deleted %s and the results in %s.", plural.Count(len(c.Checkpoints), "checkpoint"), c.Directory)
 	return p.print(w)
 }

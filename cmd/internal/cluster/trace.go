@@ -16,9 +16,9 @@ import (
 	"fermata/cmd/internal/pcapng"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 func newTraceCommand(o *operator) *cobra.Command {
@@ -134,7 +134,7 @@ func (o *operator) writeTrace(ctx context.Context, stream grpc.ServerStreamingCl
 			return err
 		}
 	}
-	o.Env.Notice("recorded %s and %s of guests; missed %s", text.Count(t.Frames, "frame"),
-		text.Count(t.Points, "cut"), text.Count(t.Lost(), "frame"))
+	o.Env.Notice("recorded %s and %s of guests; missed %s", plural.Count(t.Frames, "frame"),
+		plural.Count(t.Points, "cut"), plural.Count(t.Lost(), "frame"))
 	return nil
 }

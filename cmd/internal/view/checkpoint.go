@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"fermata/cmd/internal/render"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 // Checkpoints is the output of "checkpoints list".
@@ -248,14 +248,14 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("disks", fmt.Sprintf("%s without base images, %s read", render.Bytes(c.DiskBytes), render.Bytes(c.DiskReadBytes)))
 	}
 	if c.ChannelsRecorded {
-		channels := fmt.Sprintf("%s recorded", text.Count(c.FramesRecorded, "frame"))
+		channels := fmt.Sprintf("%s recorded", plural.Count(c.FramesRecorded, "frame"))
 		if len(c.Networks) > 0 {
 			channels += ", networks " + strings.Join(c.Networks, ", ")
 		}
 		f.Add("channels", channels)
 	} else {
 		f.Add("channels", fmt.Sprintf("%s discarded; a restart loses the frames in flight",
-			text.Count(c.FramesDiscarded, "frame")))
+			plural.Count(c.FramesDiscarded, "frame")))
 	}
 	if len(c.Unrecorded) > 0 {
 		var dropped uint64
@@ -263,7 +263,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 			dropped += g.DroppedOnBridges
 		}
 		f.Add("unrecorded", fmt.Sprintf("networks %s: frames in flight on these bridges are not recorded; %s dropped meanwhile",
-			strings.Join(c.Unrecorded, ", "), text.Count(dropped, "frame")))
+			strings.Join(c.Unrecorded, ", "), plural.Count(dropped, "frame")))
 	}
 	if len(c.OffFabric) > 0 {
 		f.Add("off fabric", strings.Join(c.OffFabric, ", ")+": frames in flight on networks unknown to Fermata are not recorded")

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"fermata/cmd/internal/render"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 // Step is the duration of a step of a restart.
@@ -85,7 +85,7 @@ func (d Restart) writeLoads(w io.Writer) error {
 			details = render.Bytes(l.PutBackBytes) + " put back"
 		} else if m := l.Memory; m.LoadedBytes > 0 {
 			details = strings.TrimSuffix(fmt.Sprintf("%s loaded, %s of it for %s; %s", render.Bytes(m.LoadedBytes),
-				render.Bytes(m.DemandedBytes), text.Count(m.Faults, "fault"), l.Reason), "; ")
+				render.Bytes(m.DemandedBytes), plural.Count(m.Faults, "fault"), l.Reason), "; ")
 		}
 		rows.Add(l.Guest, l.Way, details)
 	}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"fermata/cmd/internal/render"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
 	"fermata/protocol/identity"
-	"fermata/protocol/text"
 )
 
 // Nodes is the output of "node list".
@@ -154,7 +154,7 @@ func (n Node) certificateWarning(now time.Time) string {
 		return "expired on " + at.UTC().Format(time.DateOnly)
 	default:
 		return fmt.Sprintf("expires on %s, in %s", at.UTC().Format(time.DateOnly),
-			text.Count(int(left.Hours()/24), "day"))
+			plural.Count(int(left.Hours()/24), "day"))
 	}
 }
 

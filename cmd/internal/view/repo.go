@@ -13,7 +13,7 @@ import (
 	"fermata/imageio/scrub"
 	"fermata/imageio/stats"
 	"fermata/imageio/transfer"
-	"fermata/protocol/text"
+	"fermata/internal/plural"
 )
 
 // RepoStats is the output of "repo stats".
@@ -192,8 +192,8 @@ func (d RepoCheck) WriteTable(w io.Writer) error {
 		return err
 	}
 	_, err := fmt.Fprintf(w, "%s: %s and %s in %s, %s read completely (%s)\n", verdict(d.Damage),
-		text.Count(d.Checkpoints, "checkpoint"), text.Count(d.Images, "base image"),
-		text.Count(d.Packs, "pack"), text.Count(d.ReadPacks, "pack"), render.Bytes(d.ReadBytes))
+		plural.Count(d.Checkpoints, "checkpoint"), plural.Count(d.Images, "base image"),
+		plural.Count(d.Packs, "pack"), plural.Count(d.ReadPacks, "pack"), render.Bytes(d.ReadBytes))
 	if err == nil && d.Unrecorded != "" {
 		_, err = fmt.Fprintf(w, "not recorded in the repository: %s\n", d.Unrecorded)
 	}
@@ -232,8 +232,8 @@ func OfRepoRepair(r scrub.RepairReport) RepoRepair {
 
 // WriteTable writes what was repaired and which damage is left.
 func (d RepoRepair) WriteTable(w io.Writer) error {
-	if _, err := fmt.Fprintf(w, "%s found, %s replaced\n", text.Count(len(d.Found.Damage), "damaged object"),
-		text.Count(len(d.Repaired), "pack")); err != nil {
+	if _, err := fmt.Fprintf(w, "%s found, %s replaced\n", plural.Count(len(d.Found.Damage), "damaged object"),
+		plural.Count(len(d.Repaired), "pack")); err != nil {
 		return err
 	}
 	return d.Left.WriteTable(w)
@@ -329,21 +329,21 @@ func (d RepoPrune) WriteTable(w io.Writer) error {
 	}
 	var f render.Fields
 	if d.DryRun {
-		f.Add("would remove", fmt.Sprintf("%s with %s", text.Count(d.GarbagePacks, "pack"),
+		f.Add("would remove", fmt.Sprintf("%s with %s", plural.Count(d.GarbagePacks, "pack"),
 			render.Bytes(d.GarbageBytes)))
-		f.Add("would compact", fmt.Sprintf("%s with %s to about %s", text.Count(d.CompactPacks, "pack"),
+		f.Add("would compact", fmt.Sprintf("%s with %s to about %s", plural.Count(d.CompactPacks, "pack"),
 			render.Bytes(d.CompactBytes), render.Bytes(d.KeepBytes)))
 	} else {
-		f.Add("deleted", text.Count(d.Done.Deleted, "checkpoint"))
-		f.Add("removed", text.Count(d.Done.Swept, "pack"))
-		f.Add("compacted", fmt.Sprintf("%s, %s written", text.Count(d.Done.Compacted, "pack"),
+		f.Add("deleted", plural.Count(d.Done.Deleted, "checkpoint"))
+		f.Add("removed", plural.Count(d.Done.Swept, "pack"))
+		f.Add("compacted", fmt.Sprintf("%s, %s written", plural.Count(d.Done.Compacted, "pack"),
 			render.Bytes(d.Done.WrittenBytes)))
 		f.Add("freed", render.Bytes(d.Done.FreedBytes))
 		if d.Done.Forgotten > 0 {
-			f.Add("forgot", text.Count(d.Done.Forgotten, "tombstone"))
+			f.Add("forgot", plural.Count(d.Done.Forgotten, "tombstone"))
 		}
 		if d.Done.Busy > 0 {
-			f.Add("left", fmt.Sprintf("%s that came into use meanwhile", text.Count(d.Done.Busy, "pack")))
+			f.Add("left", fmt.Sprintf("%s that came into use meanwhile", plural.Count(d.Done.Busy, "pack")))
 		}
 		f.Add("damaged", strings.Join(d.Done.Damaged, "; "))
 		f.Add("no room", d.Done.NoRoom)

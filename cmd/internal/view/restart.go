@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"fermata/cmd/internal/render"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 // Restart is the output of "restart" and "rollback".
@@ -79,7 +79,7 @@ func (d Restart) WriteTable(w io.Writer) error {
 		}
 	}
 	head := fmt.Sprintf("restarted from %s in %s ms, %s injected", d.CheckpointID, render.Millis(d.RestartMS),
-		text.Count(d.FramesInjected, "frame"))
+		plural.Count(d.FramesInjected, "frame"))
 	if d.DryRun {
 		head = "would restart from " + d.CheckpointID
 	} else if d.RestartMS == 0 { // the answer to a repeated request

@@ -11,8 +11,8 @@ import (
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/search"
 	"fermata/cmd/internal/campaign/trial"
+	"fermata/internal/plural"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 // ErrNotRepeated says that there is nothing to shrink, because the faults of a failed trial do not make it fail again.
@@ -90,7 +90,7 @@ func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
 	}
 	if s.failures == 0 && !resumed {
 		return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %s", s.result.Trial,
-			ErrNotRepeated, text.Count(s.result.Trials, "trial")), "allow more with --tries and --budget")
+			ErrNotRepeated, plural.Count(s.result.Trials, "trial")), "allow more with --tries and --budget")
 	}
 	s.failures, s.length = max(s.failures, 1), len(faults)
 	faults, err := search.Shrink(faults,

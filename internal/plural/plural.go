@@ -1,4 +1,5 @@
-package text
+// Package plural puts numbers into messages.
+package plural
 
 import "fmt"
 
