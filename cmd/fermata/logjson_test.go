@@ -98,6 +98,24 @@ func TestLogJSON_Agent(t *testing.T) {
 	agent.wantJSON(0, "interrupted: the agent ends", `"@module":"data-plane"`)
 }
 
+func TestLogJSON_ReachesTheDaemonsOfALab(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS)
+	dir := t.TempDir()
+	lab := startLogging(t, "", "lab", "--log-json", "--nodes", "1", "--dir", dir)
+	defer func() { _ = lab.Process.Signal(os.Interrupt); lab.wantJSON(0) }()
+	for _, name := range []string{"coordinator/coordinator.log", "nodes/n1/agent.log"} {
+		var first string
+		waittest.Until(t, time.Minute, name, func() (whole bool) {
+			said, _ := os.ReadFile(filepath.Join(dir, name))
+			first, _, whole = strings.Cut(string(said), "\n")
+			return whole
+		})
+		if !json.Valid([]byte(first)) {
+			t.Errorf("%s begins with %s", name, first)
+		}
+	}
+}
+
 // deafChildren returns the children of a process that ignore SIGHUP, SIGINT, SIGPIPE and SIGTERM.
 func deafChildren(parent int) (pids []int) {
 	const signals = (1<<syscall.SIGHUP | 1<<syscall.SIGINT | 1<<syscall.SIGPIPE | 1<<syscall.SIGTERM) >> 1

@@ -75,7 +75,7 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 			if err != nil {
 				return err
 			}
-			cfg.Logger, cfg.LogLevel = logger, log.level
+			cfg.Logger, cfg.LogLevel, cfg.LogJSON = logger, log.level, log.json
 			cfg.Ready = func(socket, link string) {
 				out := env.Stderr
 				if log.json { // at every level, because the user needs these lines

@@ -92,7 +92,7 @@ func (l *lab) startCoordinator(i int, ns *netns.NsHandle) (*daemon, error) {
 		return nil, err
 	}
 	return start(filepath.Base(dir), ns, l.cfg.Exe,
-		[]string{"coordinator", "--config", config, "--log-level", l.cfg.LogLevel},
+		l.cfg.withLogFlags("coordinator", "--config", config),
 		filepath.Join(dir, "coordinator.log"), filepath.Join(dir, "coordinator.pid"))
 }
 

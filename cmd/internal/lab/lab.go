@@ -79,11 +79,20 @@ type Config struct {
 
 	Exe      string // the fermata binary; default: this one
 	LogLevel string // log level of the daemons; default info
+	LogJSON  bool   // they log JSON
 	Logger   hclog.Logger
 
 	// Ready is called when all daemons have been started. The nodes may need another
 	// second to register. link logs a browser in to the web page, and is empty without Page.
 	Ready func(socket, link string)
+}
+
+// withLogFlags completes the arguments of a daemon.
+func (c *Config) withLogFlags(args ...string) []string {
+	if c.LogJSON {
+		args = append(args, "--log-json")
+	}
+	return append(args, "--log-level", c.LogLevel)
 }
 
 func (c *Config) applyDefaults() error {
@@ -354,7 +363,7 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		return nil, err
 	}
 	return start("agent of "+name, &n.ns, l.cfg.Exe,
-		[]string{"agent", "--config", config, "--destroy-on-sigint", "--log-level", l.cfg.LogLevel},
+		l.cfg.withLogFlags("agent", "--config", config, "--destroy-on-sigint"),
 		filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
 }
 
