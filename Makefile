@@ -90,7 +90,7 @@ test-changed: guests-for-test ## run those that depend on the difference from th
 
 .PHONY: test-long
 test-long: guests-for-long ## run the long tests: all, those in PARTS, or 15 minutes that the commit SHARE chooses
-	$(SUITE) $(if $(SHARE),share '$(SHARE)',long) $(PARTS:%='%')
+	$(SUITE) $(if $(SHARE),share '$(SHARE)' $(MINUTES),long) $(PARTS:%='%')
 
 .PHONY: test-parts
 test-parts: ## list the parts of test-long, with their minutes

@@ -18,14 +18,14 @@ func testNamed(all []part, patterns []string, out io.Writer) error {
 	return testParts(parts, math.MaxInt64, out)
 }
 
-func testShare(all []part, revision string, out io.Writer) error {
+func testShare(all []part, revision string, limit time.Duration, out io.Writer) error {
 	commit, err := commitOf(revision)
 	if err != nil {
 		return err
 	}
 	parts := shareOf(all, commit)
 	fmt.Fprintf(out, "The share of commit %.12s: %s\n", commit, commandFor(parts))
-	return testParts(parts, shareLength, out)
+	return testParts(parts, limit, out)
 }
 
 func commandFor(parts []part) string { return fmt.Sprintf("make test-long PARTS='%s'", namesOf(parts)) }
@@ -38,7 +38,7 @@ func testParts(parts []part, left time.Duration, out io.Writer) error {
 	var failed []part
 	for _, p := range parts {
 		if p.estimate > left {
-			fmt.Fprintf(&summary, "%-16s not run: the others have used up the time\n", p.name())
+			fmt.Fprintf(&summary, "%-16s not run: there is no time left for it\n", p.name())
 			continue
 		}
 		begun, verdict := time.Now(), "passed"

@@ -35,6 +35,7 @@ func TestParts_NeedAnEstimateAndANameOfTheirOwn(t *testing.T) {
 func TestShare_KeepsToItsTime(t *testing.T) {
 	enterModule(t, map[string]string{"p/p_test.go": header + longTest("A", "15", "") + longTest("B", "15", "")})
 	wantRun(t, "share HEAD", true, "make test-long PARTS='[ab]'$", "passed$")
+	wantRun(t, "share HEAD 14", true, "not run")
 	var out strings.Builder
 	must(t, testParts([]part{{"p", "TestLong_A", time.Minute}, {"p", "TestLong_B", time.Minute}}, time.Minute, &out))
 	if text := out.String(); strings.Contains(text, "TestLong_B") || !strings.Contains(text, "not run") {

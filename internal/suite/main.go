@@ -3,7 +3,7 @@
 //	suite test             all tests but the long ones
 //	suite changed COMMIT   those of them that depend on the difference from a commit
 //	suite long [PART...]   the long tests, or some of them
-//	suite share COMMIT     the share of the long tests that a commit chooses
+//	suite share COMMIT [N] the share of the long tests that a commit chooses, or what fits into N minutes
 //	suite parts            list the long tests
 //
 // A test is long if its name begins with TestLong_. The rest, in lower case, is its name as a part.
@@ -15,7 +15,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
+	"time"
 )
 
 func main() {
@@ -25,7 +27,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: suite test | changed COMMIT | long [PART...] | share COMMIT | parts")
+var errUsage = errors.New("usage: suite test | changed COMMIT | long [PART...] | share COMMIT [MINUTES] | parts")
 
 func run(args []string, out io.Writer) error {
 	if len(args) == 0 {
@@ -48,7 +50,11 @@ func run(args []string, out io.Writer) error {
 	case verb == "long":
 		return testNamed(parts, args, out)
 	case verb == "share" && len(args) == 1:
-		return testShare(parts, args[0], out)
+		return testShare(parts, args[0], shareLength, out)
+	case verb == "share" && len(args) == 2:
+		if minutes, err := strconv.Atoi(args[1]); err == nil {
+			return testShare(parts, args[0], min(time.Duration(minutes)*time.Minute, shareLength), out)
+		}
 	case verb == "parts" && len(args) == 0:
 		listParts(parts, out)
 		return nil
