@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"syscall"
@@ -14,6 +15,17 @@ func TestPaused_HasFinishedIfAGuestHasJustPrintedItsStatus(t *testing.T) {
 	w.tell(3)
 	if got := new(attempt).paused(Terminate, w); got != (Result{Outcome: Finished, Status: 3}) {
 		t.Errorf("result %+v, want status 3", got)
+	}
+}
+
+func TestPaused_OnlyItsCommandLetsAJobSucceed(t *testing.T) {
+	work := func(context.Context, string) (int, error) { return 0, nil }
+	for status, want := range map[int]Outcome{0: Paused, 3: Finished} {
+		w := newWatcher(Config{Work: work, Notice: t.Logf}, "c")
+		w.tell(status)
+		if got := new(attempt).paused(Terminate, w); got.Outcome != want {
+			t.Errorf("after a guest has printed the status %d: %+v", status, got)
+		}
 	}
 }
 

@@ -42,6 +42,10 @@ const lastWords = 300 * time.Millisecond
 
 // tell notes the status that a guest has printed, and ends the attempt soon.
 func (w *watcher) tell(status int) {
+	if w.Work != nil && status == 0 { // success would delete the checkpoints
+		w.Notice("a guest has printed %s0, but the job waits for its command and the results", exitWord)
+		return
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.told {
