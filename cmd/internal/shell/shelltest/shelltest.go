@@ -1,0 +1,46 @@
+// Package shelltest lets directories of this machine stand for guests. Its shell and its programs run the real scripts.
+package shelltest
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"os/exec"
+	"syscall"
+	"testing"
+
+	"fermata/protocol/mustrun"
+)
+
+// Coreutils is the PATH of a guest with the usual programs of a distribution.
+const Coreutils = "/usr/bin:/bin"
+
+// BusyBox returns the PATH of a guest that has nothing else.
+func BusyBox(t testing.TB) string {
+	t.Helper()
+	mustrun.Need(t, mustrun.GuestImage) // whose build needs BusyBox
+	dir := t.TempDir()
+	if out, err := exec.Command("busybox", "--install", "-s", dir).CombinedOutput(); err != nil {
+		t.Fatalf("busybox: %v: %s", err, out)
+	}
+	return dir
+}
+
+// Guest implements shell.Runner.
+type Guest struct {
+	Home string
+	Path string // default: Coreutils
+}
+
+// Run runs a command line in the guest's home.
+func (g Guest) Run(ctx context.Context, line string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", line)
+	cmd.Dir, cmd.Env = g.Home, []string{"HOME=" + g.Home, "PATH=" + cmp.Or(g.Path, Coreutils)}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	if err := cmd.Run(); ctx.Err() != nil || cmd.ProcessState == nil {
+		return 0, cmp.Or(ctx.Err(), err)
+	}
+	return cmd.ProcessState.ExitCode(), nil
+}
