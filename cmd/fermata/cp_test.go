@@ -124,7 +124,7 @@ func TestCopy_LeavesNoPartWhenItIsCutShort(t *testing.T) {
 	s, guests := operatortest.WithGuests(t)
 	huge := guests.Home("a") + "/huge"
 	randomFile(t, huge, 0, 0o644)
-	noErr(t, os.Truncate(huge, 8<<30))
+	noErr(t, program(t, "fallocate", "-l", "2G", huge).Run()) // holes would take no time
 	for _, c := range []struct {
 		from, place string
 		status      int
@@ -144,5 +144,49 @@ func TestCopy_LeavesNoPartWhenItIsCutShort(t *testing.T) {
 		}
 		wantEnd(t, end(), c.status, c.want)
 		wantFiles(t, to, map[string]string{})
+	}
+}
+
+func TestCopy_PatternsMatchAsInAShell(t *testing.T) {
+	s, guests := operatortest.WithGuests(t)
+	here, home := t.TempDir(), guests.Home("a")
+	t.Chdir(here)
+	randomFile(t, home+"/result", 1, 0o644)
+	noErr(t, os.Symlink("gone", home+"/dangling"))
+	noErr(t, syscall.Mkfifo(home+"/pipe", 0o600))
+	want := filesBelow(t, home)
+	randomFile(t, home+"/.ssh/id_ed25519", 1, 0o600)
+	wantEnd(t, fermata(t, s, "cp", "demo/a:*", "."), 0, "skipped demo/a:pipe")
+	wantFiles(t, here, want)
+}
+
+func TestCopy_KeepsHoles(t *testing.T) {
+	s, guests := operatortest.WithGuests(t)
+	t.Chdir(t.TempDir())
+	const create = `mkdir in; truncate -s 1000G in/large; truncate -s 3M in/small
+		for f in in/*; do echo data | dd of=$f bs=1M seek=2 conv=notrunc status=none; done`
+	noErr(t, program(t, "sh", "-ec", create).Run())
+	wantEnd(t, fermata(t, s, "cp", "in", "demo/a:"), 0, "")
+	wantEnd(t, fermata(t, s, "cp", "demo/a:in", "out"), 0, "")
+	const check = `for f in large small; do
+		test "$(stat -c %s "$1/$f")" = "$(stat -c %s in/$f)"; test "$(stat -c %b "$1/$f")" -le 256; cmp -n 4M "$1/$f" in/$f
+	done`
+	for _, dir := range []string{guests.Home("a") + "/in", "out"} {
+		if out, err := program(t, "sh", "-exc", check, "sh", dir).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", dir, err, out)
+		}
+	}
+}
+
+func TestCopy_ReadsFilesWhoseSizeSaysNothing(t *testing.T) {
+	s, _ := operatortest.WithGuests(t)
+	for _, name := range []string{"/proc/version", "/sys/devices/system/cpu/possible"} {
+		dir := t.TempDir()
+		wantEnd(t, fermata(t, s, "cp", "demo/a:"+name, dir+"/out"), 0, "")
+		wantEnd(t, fermata(t, s, "cp", name, "demo/a:"+dir+"/in"), 0, "")
+		const compare = `cat $1 | cmp - $2/out && cmp $2/out $2/in`
+		if out, err := program(t, "sh", "-c", compare, "sh", name, dir).Output(); err != nil {
+			t.Errorf("%s: %v: %s", name, err, out)
+		}
 	}
 }

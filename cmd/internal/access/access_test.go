@@ -57,7 +57,7 @@ func (i invented) ReadDir(string) ([]fs.FileInfo, error) { return []fs.FileInfo{
 func TestCopy_RefusesWhatNoFileSystemHas(t *testing.T) {
 	for name, want := range map[string]string{"..": "impossible name", "a/b": "impossible name", "a": "deeper than"} {
 		c := copier{from: invented{name: name}, to: local{}}
-		if err := c.plan(t.Context(), []string{"dir"}, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
+		if err := c.plan(t.Context(), named("dir"), t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("entries named %q: got %v, want %q", name, err, want)
 		}
 	}

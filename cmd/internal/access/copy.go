@@ -5,7 +5,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"io/fs"
+	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,24 +36,28 @@ type Copied struct {
 	Skipped []string // devices, sockets and pipes inside the directories
 }
 
+// CopyOptions are the choices of a copy.
+type CopyOptions struct {
+	Progress func(done, total int64) // may be nil
+	// FollowLinks replaces the links inside directories by what they lead to, if that is a file or a directory. It
+	// works only for CopyIn.
+	FollowLinks bool
+}
+
 // CopyIn copies files and directories of this machine to the guest. Like cp -r, it puts them into the directory to if
-// that exists, and otherwise gives the only source that name. It keeps permissions, the times of files, and symbolic
-// links inside directories. A file gets its name when it is complete. progress may be nil.
-func (s *Session) CopyIn(ctx context.Context, from []string, to string, progress func(done, total int64)) (
-	Copied, error,
-) {
+// that exists, and otherwise gives the only source that name. It keeps permissions, the times of files, symbolic
+// links inside directories, and holes. A file gets its name when it is complete.
+func (s *Session) CopyIn(ctx context.Context, from []string, to string, o CopyOptions) (Copied, error) {
 	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
-		c.from, c.to, c.transfer, c.progress = local{}, g, g.upload, progress
-		return c.run(ctx, from, resolve(to))
+		c.from, c.to, c.transfer, c.CopyOptions = local{}, g, g.upload, o
+		return c.run(ctx, named(from...), resolve(to))
 	})
 }
 
 // CopyOut is the reverse of CopyIn. The sources may be patterns. The guest cannot make it write outside to.
-func (s *Session) CopyOut(ctx context.Context, from []string, to string, progress func(done, total int64)) (
-	Copied, error,
-) {
+func (s *Session) CopyOut(ctx context.Context, from []string, to string, o CopyOptions) (Copied, error) {
 	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
-		c.from, c.to, c.transfer, c.progress = g, local{}, g.download, progress
+		c.from, c.to, c.transfer, c.CopyOptions = g, local{}, g.download, o
 		return c.run(ctx, g.expand(from), to)
 	})
 }
@@ -109,9 +115,9 @@ type entry struct {
 
 // copier makes one copy, in either direction.
 type copier struct {
+	CopyOptions
 	from, to tree
 	transfer func(ctx context.Context, e entry, temporary string, count func(int) error) error
-	progress func(done, total int64)
 	entries  []entry // each directory precedes its contents
 	total    int64
 
@@ -119,7 +125,7 @@ type copier struct {
 	copied Copied // guarded by mu
 }
 
-func (c *copier) run(ctx context.Context, from []string, to string) error {
+func (c *copier) run(ctx context.Context, from []source, to string) error {
 	if err := c.plan(ctx, from, to); err != nil {
 		return err
 	}
@@ -145,21 +151,25 @@ func (c *copier) run(ctx context.Context, from []string, to string) error {
 }
 
 // plan lists all entries, so that a missing source is found before anything is written.
-func (c *copier) plan(ctx context.Context, from []string, to string) error {
+func (c *copier) plan(ctx context.Context, from []source, to string) error {
 	there, err := c.to.Stat(to)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return c.to.failure(ctx, to, err)
 	}
 	into := err == nil && there.IsDir()
 	sources := map[string]string{} // by destination
-	for _, name := range from {
+	for _, s := range from {
+		name := s.name
 		info, err := c.from.Stat(name)
+		if s.matched && (err != nil || !isContent(info)) { // one stray entry must not stop the others
+			info, err = c.from.Lstat(name)
+		}
 		if err != nil {
 			return c.from.failure(ctx, name, err)
 		}
 		e := entry{from: name, to: to, info: info}
 		switch base := path.Base(name); {
-		case !info.IsDir() && !info.Mode().IsRegular():
+		case !isContent(info) && !s.matched:
 			return fault.New(fault.Invalid, "%s is neither a file nor a directory", c.from.shown(name))
 		case into && (base == "." || base == ".." || base == "/"):
 			e.to = to + "/." // the contents
@@ -172,7 +182,7 @@ func (c *copier) plan(ctx context.Context, from []string, to string) error {
 		case len(from) > 1, strings.HasSuffix(to, "/") && !info.IsDir():
 			return fault.WithHint(fault.New(fault.NotFound, "%s: no such directory", c.to.shown(to)), "create it first")
 		}
-		if err := c.walk(ctx, e, 0); err != nil {
+		if err := c.walk(ctx, e, nil); err != nil {
 			return err
 		}
 	}
@@ -182,11 +192,11 @@ func (c *copier) plan(ctx context.Context, from []string, to string) error {
 // below does not clean the path, because .. may follow a symbolic link.
 func below(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
 
-func (c *copier) walk(ctx context.Context, e entry, depth int) error {
+func (c *copier) walk(ctx context.Context, e entry, above []fs.FileInfo) error {
 	switch mode := e.info.Mode(); {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case depth > maxDepth || len(c.entries) == maxEntries:
+	case len(above) > maxDepth || len(c.entries) == maxEntries:
 		return fault.WithHint(fault.New(fault.Invalid, "more than %d files, or directories deeper than %d",
 			maxEntries, maxDepth), "copy an archive")
 	case mode.IsRegular():
@@ -202,17 +212,32 @@ func (c *copier) walk(ctx context.Context, e entry, depth int) error {
 	if err != nil {
 		return c.from.failure(ctx, e.from, err)
 	}
+	above = append(above, e.info)
 	for _, info := range infos {
 		name := info.Name()
 		if name == "" || name == "." || name == ".." || strings.Contains(name, "/") {
 			return fault.New(fault.Invalid, "%s has an entry with the impossible name %q", c.from.shown(e.from), name)
 		}
-		if err := c.walk(ctx, entry{below(e.from, name), below(e.to, name), info}, depth+1); err != nil {
+		if err := c.walk(ctx, c.followed(entry{below(e.from, name), below(e.to, name), info}, above), above); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+// followed applies FollowLinks. A link to one of the directories above it stays, because its copy would never end.
+func (c *copier) followed(e entry, above []fs.FileInfo) entry {
+	if c.FollowLinks && e.info.Mode()&fs.ModeSymlink != 0 {
+		info, err := c.from.Stat(e.from)
+		if err == nil && isContent(info) &&
+			!slices.ContainsFunc(above, func(dir fs.FileInfo) bool { return os.SameFile(dir, info) }) {
+			e.info = info
+		}
+	}
+	return e
+}
+
+func isContent(info fs.FileInfo) bool { return info.IsDir() || info.Mode().IsRegular() }
 
 func (c *copier) directory(ctx context.Context, e entry) error {
 	there, err := c.to.Lstat(e.to)
@@ -274,8 +299,8 @@ func (c *copier) count(ctx context.Context, files, bytes int) error {
 	defer c.mu.Unlock()
 	c.copied.Files += files
 	c.copied.Bytes += int64(bytes)
-	if c.progress != nil {
-		c.progress(c.copied.Bytes, max(c.total, c.copied.Bytes)) // a file may grow
+	if c.Progress != nil {
+		c.Progress(c.copied.Bytes, max(c.total, c.copied.Bytes)) // a file may grow
 	}
 	return ctx.Err()
 }

@@ -3,6 +3,8 @@ package access
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"net"
 	"sync"
@@ -103,6 +105,13 @@ func (s *Session) open(ctx context.Context, user string, heard func()) (err erro
 
 func (s *Session) seeConsole() string {
 	return "see fermata cluster console " + s.guest.Cluster + " " + s.guest.Name
+}
+
+// Instance identifies the boot of the cluster from which the guest descends. Restarts and rollbacks keep it, but a
+// cluster that boots from a saved disk has another.
+func (s *Session) Instance() string {
+	digest := sha256.Sum256([]byte(s.conn.Keys.HostPublic()))
+	return hex.EncodeToString(digest[:8])
 }
 
 // Close logs out.

@@ -3,12 +3,10 @@ package access
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -132,105 +130,4 @@ func resolve(name string) string {
 		return "." + strings.TrimPrefix(name, "~")
 	}
 	return name
-}
-
-// expand replaces the patterns among names by their matches, since no shell has seen them.
-func (g inGuest) expand(names []string) (all []string) {
-	for _, name := range names {
-		name = resolve(name)
-		var matches []string
-		if strings.ContainsAny(name, "*?[") {
-			if _, err := g.Lstat(name); err != nil {
-				matches, _ = g.Glob(name) // without a match, the name is reported as missing
-			}
-		}
-		if len(matches) == 0 {
-			matches = []string{name}
-		}
-		all = append(all, matches...)
-	}
-	return all
-}
-
-// writesInFlight returns how many writes of a file may await their answers. OpenSSH's sshd copies its whole buffer
-// whenever that grows by a packet (sshbuf_allocate in sshbuf.c), so a backlog costs the square of its size, once for
-// each login. Only a large file makes up for that.
-func writesInFlight(size int64) int {
-	const least, most, bytesForOne = 4, 64, 2 << 20
-	return int(min(size>>15+1, max(least, size/bytesForOne), most))
-}
-
-// upload writes the contents of e to the new file temporary.
-func (g inGuest) upload(ctx context.Context, e entry, temporary string, count func(int) error) error {
-	from, err := os.Open(e.from)
-	if err != nil {
-		return local{}.failure(ctx, e.from, err)
-	}
-	defer func() { _ = from.Close() }()
-	to, err := g.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL)
-	if err != nil {
-		return g.failure(ctx, e.to, err)
-	}
-	source := &counted{file: from, count: count}
-	if err = to.Chmod(e.info.Mode().Perm()); err == nil {
-		_, err = to.ReadFromWithConcurrency(source, writesInFlight(e.info.Size()))
-	}
-	return g.finish(ctx, err, to.Close(), source, e.from, e.to)
-}
-
-// download is the reverse of upload.
-func (g inGuest) download(ctx context.Context, e entry, temporary string, count func(int) error) error {
-	from, err := g.Open(e.from)
-	if err != nil {
-		return g.failure(ctx, e.from, err)
-	}
-	defer func() { _ = from.Close() }()
-	to, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, e.info.Mode().Perm())
-	if err != nil {
-		return local{}.failure(ctx, e.to, err)
-	}
-	sink := &counted{file: to, count: count}
-	if _, err = from.WriteTo(sink); err == nil {
-		sink.fail(to.Sync())
-	}
-	sink.fail(to.Close())
-	return g.finish(ctx, err, nil, sink, e.to, e.from)
-}
-
-// finish returns the error of a transfer, and names the side that has caused it.
-func (g inGuest) finish(ctx context.Context, err, closing error, file *counted, here, there string) error {
-	if failed := file.failed.Load(); failed != nil {
-		return local{}.failure(ctx, here, *failed)
-	}
-	if err == nil {
-		err = closing
-	}
-	if err != nil {
-		return g.failure(ctx, there, err)
-	}
-	return nil
-}
-
-// counted reports what is read from or written to a local file, and remembers its first error.
-type counted struct {
-	file   *os.File
-	count  func(int) error // its error ends the transfer
-	failed atomic.Pointer[error]
-}
-
-func (c *counted) Read(p []byte) (int, error)  { return c.did(c.file.Read(p)) }
-func (c *counted) Write(p []byte) (int, error) { return c.did(c.file.Write(p)) }
-
-func (c *counted) did(n int, err error) (int, error) {
-	if err == nil {
-		err = c.count(n)
-	}
-	c.fail(err)
-	return n, err
-}
-
-func (c *counted) fail(err error) {
-	if err != nil && !errors.Is(err, io.EOF) {
-		c.failed.CompareAndSwap(nil, &err)
-	}
 }

@@ -35,8 +35,10 @@ g1,g[4-7]; without it, all are meant. A relative PATH starts in the user's home.
 Write ./ before a local name with a colon. Unless you name exactly one guest to
 copy from, each gets its own directory in DESTINATION.
 
-A file gets its name only when it is complete, and keeps its permissions and its
-time. Symbolic links inside directories are copied as links.`,
+A file gets its name only when it is complete, and keeps its permissions, its
+time and its holes. Of a growing file, you get a beginning. Symbolic links
+inside directories are copied as links. Patterns match as in a shell, so * does
+not match names that begin with a dot.`,
 		Example: `  fermata cp ./solver sim:/opt/
   fermata cp 'sim/g1:/scratch/*.h5' results/
   fermata cp sim:/var/log/solver.log logs`,
@@ -144,7 +146,7 @@ func (p copyPlan) with(ctx context.Context, conn *remote.Conn, g access.Guest, s
 	}
 	defer func() { _ = s.Close() }()
 	if !p.out {
-		return s.CopyIn(ctx, p.from, p.to, show)
+		return s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show})
 	}
 	if len(p.Names) != 1 {
 		p.to = filepath.Join(p.to, g.Name)
@@ -152,7 +154,7 @@ func (p copyPlan) with(ctx context.Context, conn *remote.Conn, g access.Guest, s
 			return access.Copied{}, app.Usage(fmt.Errorf("make the guest's directory: %w", err))
 		}
 	}
-	return s.CopyOut(ctx, p.from, p.to, show)
+	return s.CopyOut(ctx, p.from, p.to, access.CopyOptions{Progress: show})
 }
 
 func millisSince(t time.Time) float64 { return float64(time.Since(t).Microseconds()) / 1000 }

@@ -25,8 +25,8 @@ import (
 // Shell is a login to a guest. *access.Session documents the methods.
 type Shell interface {
 	Run(ctx context.Context, command string, stdin io.Reader, stdout, stderr io.Writer) (status int, err error)
-	CopyIn(ctx context.Context, from []string, to string, progress func(done, total int64)) (access.Copied, error)
-	CopyOut(ctx context.Context, from []string, to string, progress func(done, total int64)) (access.Copied, error)
+	CopyIn(ctx context.Context, from []string, to string, o access.CopyOptions) (access.Copied, error)
+	CopyOut(ctx context.Context, from []string, to string, o access.CopyOptions) (access.Copied, error)
 	Close() error
 }
 

@@ -69,7 +69,7 @@ func (s shell) Run(ctx context.Context, line string, stdin io.Reader, stdout, st
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-func (s shell) CopyIn(ctx context.Context, from []string, to string, _ func(_, _ int64)) (access.Copied, error) {
+func (s shell) CopyIn(ctx context.Context, from []string, to string, _ access.CopyOptions) (access.Copied, error) {
 	var complaints strings.Builder
 	line := access.Quote(append(append([]string{"cp", "-rp"}, from...), to)...)
 	status, err := s.Run(ctx, line, nil, nil, &complaints)
@@ -79,7 +79,7 @@ func (s shell) CopyIn(ctx context.Context, from []string, to string, _ func(_, _
 	return access.Copied{}, err
 }
 
-func (s shell) CopyOut(ctx context.Context, from []string, to string, p func(_, _ int64)) (access.Copied, error) {
+func (s shell) CopyOut(ctx context.Context, from []string, to string, p access.CopyOptions) (access.Copied, error) {
 	return s.CopyIn(ctx, from, to, p)
 }
 

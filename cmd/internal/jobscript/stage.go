@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/cmd/internal/access"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -131,7 +132,7 @@ func (r *run) stageInto(ctx context.Context, shell Shell, progress func(done, to
 		if _, err := ask(ctx, shell, "make a directory", nil, `mkdir -p -- "$1"`, dir); err != nil {
 			return err
 		}
-		if _, err := shell.CopyIn(ctx, []string{from}, dir, progress); err != nil {
+		if _, err := shell.CopyIn(ctx, []string{from}, dir, access.CopyOptions{Progress: progress}); err != nil {
 			return fmt.Errorf("copy %s: %w", name, err)
 		}
 	}
@@ -161,7 +162,8 @@ func (r *run) stageOut(ctx context.Context, first Shell) error {
 		if err := os.MkdirAll(r.onHost(dir), 0o777); err != nil {
 			return err
 		}
-		copied, err := first.CopyOut(ctx, byDir[dir], r.onHost(dir), r.progress("from guest "+r.Guests[0].Name))
+		copied, err := first.CopyOut(ctx, byDir[dir], r.onHost(dir),
+			access.CopyOptions{Progress: r.progress("from guest " + r.Guests[0].Name)})
 		if err != nil {
 			return err
 		}
