@@ -16,6 +16,9 @@
 //	access      logins to guests: commands, files and ports
 //	attempt     the course of one attempt of a job, for any batch system
 //	jobscript   the command that a job runs in its first guest
+//	results     what that command leaves in the guests, and how it comes back
+//	shell       how our own scripts run in a guest
+//	sparse      the holes of files in guests, and of their copies
 //	slurm       all that Fermata knows about Slurm
 //	doctor      the checks of a machine
 //	lab         a complete installation on one machine

@@ -1,0 +1,149 @@
+package results
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// maxNamed bounds the lines or names that one kind of notice gets.
+const maxNamed = 20
+
+// Report says what has become of the results.
+type Report struct {
+	Files int // and links
+	Bytes int64
+
+	Left    []Left   // what is still only in the guests
+	Kept    []Kept   // what is aside
+	Missing []string // the patterns that match in no guest
+
+	Skipped  []string // pipes, sockets and devices
+	Leaving  []string // links that lead out of the working directory, and have brought nothing
+	Rebooted []string // guests
+	Removed  []string // guests whose working directory is gone
+}
+
+// Left is a result that could not be copied.
+type Left struct {
+	Guest string // empty: the error concerns this machine
+	Name  string // empty: it is unknown which results are concerned
+	Err   error
+}
+
+// Kept is a result that could not have its own name.
+type Kept struct{ Guest, Name, As, Why string }
+
+func (r *Report) add(o Report) {
+	r.Files, r.Bytes = r.Files+o.Files, r.Bytes+o.Bytes
+	r.Left, r.Kept = append(r.Left, o.Left...), append(r.Kept, o.Kept...)
+	r.Skipped, r.Leaving = append(r.Skipped, o.Skipped...), append(r.Leaving, o.Leaving...)
+	r.Rebooted, r.Removed = append(r.Rebooted, o.Rebooted...), append(r.Removed, o.Removed...)
+}
+
+// outcome is a Report to which several goroutines add files.
+type outcome struct {
+	mu sync.Mutex
+	Report
+}
+
+func (o *outcome) leave(guest, name string, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.Left = append(o.Left, Left{guest, name, err})
+}
+
+func (o *outcome) ended(it item, s spot, err error) {
+	if err != nil {
+		if errno, known := errors.AsType[syscall.Errno](err); known {
+			err = errno // the rest names a temporary file
+		}
+		o.leave(it.from.Name, it.name, err)
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if s.owned {
+		if o.Files++; it.isFile() {
+			o.Bytes += it.size
+		}
+	}
+	if s.why != "" {
+		o.Kept = append(o.Kept, Kept{it.from.Name, it.name, s.name, s.why})
+	}
+}
+
+// Notices returns what the user should know, apart from the numbers and the patterns.
+func (r Report) Notices() (lines []string) {
+	for _, guest := range r.Rebooted {
+		lines = append(lines, "guest "+guest+" has rebooted while the script ran, so it may have lost results")
+	}
+	if len(r.Removed) > 0 {
+		lines = append(lines, "the working directory is gone in these guests: "+Names(r.Removed))
+	}
+	if len(r.Skipped) > 0 {
+		lines = append(lines, "skipped pipes, sockets and devices: "+Names(r.Skipped))
+	}
+	if len(r.Leaving) > 0 {
+		lines = append(lines, "these links lead to nothing that the script has written, and stay links: "+Names(r.Leaving))
+	}
+	kept := slices.SortedFunc(slices.Values(r.Kept), func(a, b Kept) int { return strings.Compare(a.As, b.As) })
+	for _, k := range kept[:min(len(kept), maxNamed)] {
+		lines = append(lines, fmt.Sprintf("kept %s of guest %s as %s, because %s",
+			text.Shown(k.Name), k.Guest, text.Shown(k.As), k.Why))
+	}
+	if len(kept) > maxNamed {
+		lines = append(lines, fmt.Sprintf("kept %d more results in that way", len(kept)-maxNamed))
+	}
+	left := slices.SortedStableFunc(slices.Values(r.Left), func(a, b Left) int { return cmp.Compare(a.Name, b.Name) })
+	for _, l := range left[:min(len(left), maxNamed)] {
+		lines = append(lines, "left behind: "+l.Error())
+	}
+	if len(left) > maxNamed {
+		lines = append(lines, fmt.Sprintf("left behind: %d more results", len(left)-maxNamed))
+	}
+	return lines
+}
+
+// Error implements error.
+func (l Left) Error() string {
+	why := text.Shown(l.Err.Error())
+	switch {
+	case l.Name != "":
+		return fmt.Sprintf("%s of guest %s: %s", text.Shown(l.Name), l.Guest, why)
+	case l.Guest != "":
+		return fmt.Sprintf("results of guest %s: %s", l.Guest, why)
+	default:
+		return "results: " + why
+	}
+}
+
+// FaultClass implements fault.Classified. Another try in the same attempt would not help, and a result that exists is
+// not missing. So few classes are passed on.
+func (l Left) FaultClass() string {
+	class := fault.ClassOf(l.Err)
+	if errors.Is(l.Err, syscall.EACCES) || errors.Is(l.Err, syscall.EPERM) || errors.Is(l.Err, syscall.EROFS) {
+		class = fault.Denied
+	}
+	if !slices.Contains([]fault.Class{fault.NoSpace, fault.Denied, fault.Exists, fault.Deadline}, class) {
+		class = fault.Invalid
+	}
+	return class.String()
+}
+
+// Names returns a list of files for a message.
+func Names(names []string) string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	list := text.Shown(strings.Join(names[:min(len(names), maxNamed)], ", "))
+	if len(names) > maxNamed {
+		list += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+	}
+	return list
+}

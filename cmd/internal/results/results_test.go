@@ -1,0 +1,337 @@
+package results
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"fermata/cmd/internal/shell/shelltest"
+	"fermata/protocol/fault"
+	"fermata/protocol/mustrun"
+)
+
+// story is a job. Its scripts run in the directories for which they are named.
+type story struct {
+	before, in, out   string // a script, the inputs, and the patterns
+	g1, g2, meanwhile string
+	tree, notices     string
+}
+
+var stories = map[string]story{
+	"ranks write on both guests": {
+		g1: "mkdir d; echo 0 >d/rank0; echo same >both", g2: "mkdir d e; echo 1 >d/rank1; echo same >both",
+		tree: "both=same d/rank0=0 d/rank1=1 e/",
+	},
+	"guests disagree": {
+		g1: "echo 1 >log; echo 1 >x", g2: "echo 2 >log; mkdir x; echo 2 >x/y",
+		tree:    "aside/g2/log=2 aside/g2/x/y=2 log=1 x=1",
+		notices: "kept log of guest g2 as aside/g2/log, because guest g1 has another|x is no directory here",
+	},
+	"only the second guest changes an input": {before: "echo 0 >a", in: "a", g2: "echo 2 >a", tree: "a=2"},
+	"old times hide nothing": {
+		before: "mkdir d; echo 1 >d/a; echo 1 >d/b; touch -d 2020-01-01 d/*", in: "d",
+		g1:   "mv d/a d/moved; echo 2 >d/b; touch -d 2020-01-01 d/b; ln -s b d/latest; mkdir d/empty",
+		tree: "d/a=1 d/b=2 d/empty/ d/latest->b d/moved=1",
+	},
+	"the user edits meanwhile": {
+		before: "for f in untouched changed result; do echo 0 >$f; done; touch -d tomorrow untouched; echo 0 >old",
+		in:     "untouched changed", g1: "for f in changed result old new; do echo 1 >$f; done",
+		meanwhile: "for f in untouched changed result new; do echo u >$f; done",
+		tree:      "aside/g1/changed=1 aside/g1/new=1 aside/g1/result=1 changed=u new=u old=1 result=u untouched=u",
+		notices:   "changed here|changed here|changed here",
+	},
+	"an earlier job has put results aside": {
+		before: "mkdir -p aside/g2; echo 0 >aside/g2/log", g1: "echo 1 >log", g2: "echo 2 >log",
+		tree: "aside/g2/log=0 aside.2/g2/log=2 log=1", notices: "as aside.2/g2/log",
+	},
+	"inputs have two names": {
+		before: "echo 0 >a; ln a b", in: "a b", g1: "echo 1 >a; echo 2 >b", tree: "a=1 b=2",
+	},
+	"nothing is deleted": {
+		before: "mkdir d; echo 0 | tee d/a f gone own", in: "d f gone",
+		g1:      "rm -r d f gone; echo 1 >d; mkdir f; echo 1 >f/x; ln -s /absent own",
+		tree:    "aside/g1/d=1 aside/g1/f/x=1 aside/g1/own->/absent d/a=0 f=0 gone=0 own=0",
+		notices: "stay links: own|it is no file here|f is no directory here|it is a file here",
+	},
+	"stray entries block nothing": {
+		g1:   "ln -s gone dangling; mkfifo pipe; ln -s loop loop; ln -s /dev/null null; echo 1 >result",
+		tree: "dangling->gone loop->loop null->/dev/null result=1", notices: "devices: pipe|stay links: null",
+	},
+	"links bring what the script has written": {
+		before: "mkdir ../image; echo old >../image/old",
+		g1: `mkdir ~/s ~/s/d; echo 1 >~/s/f; echo 2 >~/s/d/f; touch -d 2001-01-01 ~/s/f; echo 3 >~/image/new
+			ln -s ~/s/f file; ln -s file chain; ln -s ../../s/d dir; ln -s ~/s/d ~/s/d/self; ln -s ../f ~/s/d/up
+			ln -s ~/image/old old; ln -s ~/image mixed; ln -s "$PWD/file" absolute`,
+		tree:    "absolute->~/host/file chain->file dir/f=2 dir/self->. dir/up=1 file=1 mixed/new=3 old->~/image/old",
+		notices: "stay links: old",
+	},
+	"a link leads to too much": {
+		g1:   "head -c 2000000 /dev/urandom >~/big; ln -s ~/big big; echo 1 >small",
+		tree: "small=1", notices: "left behind: big of guest g1: the link leads to 1.9 MiB of new data",
+	},
+	"the script writes through a link among the inputs": {
+		before: "mkdir d; ln -s ~/scratch d/out", in: "d", g1: "mkdir ~/scratch; echo 1 >d/out/x",
+		tree: "aside/g1/d/out/x=1 aside/g2/d/out/x=1 d/out->~/scratch", notices: "d/out is a link here|d/out is a link",
+	},
+	"guests share their directory": {
+		before: "rmdir ../g2/job; ln -s ../g1/job ../g2/job; echo 0 >a", in: "a",
+		g2: "echo 2 >a; echo 2 >b; ln -s b c", tree: "a=2 b=2 c->b",
+	},
+	"the user's links lead nowhere outside": {
+		before: "mkdir ../away near; echo 0 | tee ../away/f near/old; ln -s ../away out; ln -s ../away/f; ln -s near in",
+		g1:     "mkdir out in .fermata-7; echo 1 | tee out/x f in/new in/old .fermata-7/stdout",
+		tree: "aside/g1/.fermata-7/stdout=1 aside/g1/f=1 aside/g1/in/old=1 aside/g1/out/x=1 " +
+			"f->../away/f in->near near/new=1 near/old=0 out->../away",
+		notices: "reserved|it is a link here|a link leads to another file|out leads out of the job's directory",
+	},
+	"patterns select": {
+		before: "echo 0 >in.dat", in: "in.dat", out: "*.dat d/ .*", meanwhile: "echo u >in.dat",
+		g1: "mkdir d; echo 1 | tee a.dat d/a scratch .h other; ln -s ../other d/o; ln -s a d/l; ln -s /usr/share/x l.dat",
+		g2: "echo 2 >b.dat", tree: ".h=1 a.dat=1 b.dat=2 d/a=1 d/l->a d/o=1 in.dat=u",
+	},
+	"patterns select what was there before": {
+		before: "echo old >report; for g in g1 g2; do echo 0 | tee ../$g/job/report ../$g/job/a ../$g/job/b; done",
+		out:    "report a b", g1: "echo 1 >a", g2: "echo 2 >b", tree: "a=1 b=2 report=0",
+	},
+	"a link leads to links": {
+		g1: "mkdir ~/s; echo 1 >~/f; ln -s ~/f ~/s/l; ln -s ~/s s", tree: "s/l=1",
+	},
+	"a pattern leads through a link": {
+		before: "mkdir ../away; echo 1 >../away/x", out: "r r/latest/* named",
+		g1: "mkdir r; ln -s ~/away r/latest; ln -s ~/away named", tree: "named/x=1 r/latest/x=1",
+	},
+	"a guest has lost its listing": {
+		g2: "echo 2 >b; rm -r ../.state", tree: "b=2", notices: "left behind: results of guest g2: its list of the inputs",
+	},
+	"a guest has lost its directory": {
+		g1: "rmdir ../job", g2: "echo 2 >b", tree: "b=2", notices: "gone in these guests: g1",
+	},
+}
+
+// bothTools runs a test with guests that have coreutils, and with guests that have BusyBox.
+func bothTools(t *testing.T, test func(t *testing.T, r *rig)) {
+	for name, path := range map[string]string{"coreutils": shelltest.Coreutils, "busybox": shelltest.BusyBox(t)} {
+		t.Run(name, func(t *testing.T) { test(t, newRig(t, path)) })
+	}
+}
+
+func (r *rig) play(s story) {
+	r.sh("host", s.before)
+	r.stage(s.in)
+	r.Out = strings.Fields(s.out)
+	r.sh("g1/job", s.g1)
+	r.sh("g2/job", s.g2)
+	r.sh("host", s.meanwhile)
+}
+
+func TestCollect_EndsAsIfTheScriptHadRunHere(t *testing.T) {
+	for name, s := range stories {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			bothTools(t, func(_ *testing.T, r *rig) {
+				r.play(s)
+				for range 2 { // as when the job is requeued before it could end
+					r.wantNotices(r.collect(), s.notices)
+					r.wantTree(s.tree)
+				}
+			})
+		})
+	}
+}
+
+func TestCollect_MayBeInterruptedAtAnyCommand(t *testing.T) {
+	s := story{
+		before: "echo 0 | tee a edited", in: "a edited", meanwhile: "echo u >edited",
+		g1:   "echo 1 | tee a edited log ~/far; ln a hard; ln -s ~/far near; ln -s a soft",
+		g2:   "echo 2 | tee b log",
+		tree: "a=1 aside/g1/edited=1 aside/g2/log=2 b=2 edited=u hard=1 log=1 near=1 soft->a",
+	}
+	for cut := int64(1); ; cut++ {
+		r := newRig(t, "")
+		r.play(s)
+		var calls atomic.Int64
+		r.intercept = func(string, string) error {
+			if calls.Add(1) == cut {
+				return fault.New(fault.Unknown, "the test has cut the connection")
+			}
+			return nil
+		}
+		if _, err := Collect(t.Context(), r.Config); (err == nil) != (calls.Load() < cut) {
+			t.Fatalf("cut at command %d of %d: %v", cut, calls.Load(), err)
+		} else if err == nil {
+			return
+		}
+		r.wantNotices(r.collect(), "changed here|another version")
+		r.wantTree(s.tree)
+	}
+}
+
+func TestCollect_KnowsItsOwnCopies(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 >a", in: "a", g1: "echo 1 | tee a b edited"})
+	r.collect()
+	r.intercept = func(_, line string) error {
+		if strings.Contains(line, "sha256sum") {
+			t.Error("a result that has arrived is read again")
+		}
+		return nil
+	}
+	if report := r.collect(); report.Files != 3 || report.Bytes != 6 {
+		t.Errorf("the second call reports %+v", report)
+	}
+	r.intercept, r.History = nil, "after a rollback"
+	r.sh("g1/job", "echo 2 | tee a b edited")
+	r.sh("host", "echo user >edited")
+	r.wantNotices(r.collect(), "kept edited")
+	r.wantTree("a=2 aside/g1/edited=2 b=2 edited=user")
+}
+
+func TestCollect_SparesAnEditDuringTheCopy(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 >a", in: "a", g1: "echo 1 | tee a new"})
+	r.intercept = func(_, line string) error {
+		if strings.Contains(line, "-r cat") {
+			r.sh("host", "echo user | tee a new")
+		}
+		return nil
+	}
+	r.wantNotices(r.collect(), "kept a|kept new")
+	r.wantTree("a=user aside/g1/a=1 aside/g1/new=1 new=user")
+}
+
+func TestCollect_TakesFilesThatStillGrow(t *testing.T) {
+	bothTools(t, func(t *testing.T, r *rig) {
+		r.Guests = r.Guests[:1]
+		r.play(story{g1: "seq 30000 >log; echo 1 | tee a z"})
+		r.intercept = func(string, string) error { r.sh("g1/job", "echo more >>log"); return nil }
+		r.wantNotices(r.collect(), "")
+		copied, err := os.ReadFile(r.HostDir + "/log")
+		whole, wholeErr := os.ReadFile(r.dir + "/g1/job/log")
+		if must(t, errors.Join(err, wholeErr)); !bytes.HasPrefix(whole, copied) || !bytes.Contains(copied, []byte("30000")) {
+			t.Errorf("the copy of %d bytes is no beginning of the log", len(copied))
+		}
+		r.sh("host", "rm log")
+		r.wantTree("a=1 z=1")
+	})
+}
+
+func TestCollect_RefusesWrongBytes(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 >a", g1: "echo right >a; echo 1 >b"})
+	r.garble = func(_ string, p []byte) { copy(p, bytes.ReplaceAll(p, []byte("right"), []byte("wrong"))) }
+	r.wantNotices(r.collect(), "left behind: a of guest g1: its copy has another digest")
+	r.wantTree("a=0 b=1")
+}
+
+func TestCollect_NamesWhatTheUserCannotRead(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	const prepare = "mkdir -m 0 ../g1/job/lost+found; mkdir ~/s; mkdir -m 0 ~/s/old; "
+	for script, notices := range map[string]string{
+		"echo 1 >~/s/f; ln -s ~/s s":      "",
+		"mkdir -m 0 new":                  "left behind: results of guest g1: list the results",
+		"echo 1 >f; chmod 0 f":            "left behind: f of guest g1: open it",
+		"mkdir -m 0 ~/s/new; ln -s ~/s s": "stay links|left behind: results of guest g1: list the results",
+		"ln -s ~/s/old/f f":               "left behind: f of guest g1: the user may not follow the link",
+	} {
+		t.Run(script, func(t *testing.T) {
+			t.Parallel()
+			bothTools(t, func(t *testing.T, r *rig) {
+				r.unprivileged = true
+				r.play(story{before: prepare, g1: script + "; echo 1 >result"})
+				r.wantNotices(r.collect(), notices)
+				r.sh("host", "test -s result")
+			})
+		})
+	}
+}
+
+func TestCollect_GoesOnWithoutAGuest(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{g1: "echo 1 >a", g2: "echo 2 >b"})
+	r.intercept = func(guest, _ string) error {
+		return map[string]error{"g1": fault.New(fault.Denied, "refused")}[guest]
+	}
+	r.wantNotices(r.collect(), "left behind: results of guest g1: refused")
+	r.wantTree("b=2")
+}
+
+func TestCollect_GoesOnAfterAFullDisk(t *testing.T) {
+	mustrun.Need(t, mustrun.NetNS) // and so may mount
+	r := newRig(t, "")
+	must(t, syscall.Mount("none", r.HostDir, "tmpfs", 0, "size=1m"))
+	t.Cleanup(func() { must(t, syscall.Unmount(r.HostDir, syscall.MNT_DETACH)) })
+	r.play(story{before: "echo 0 >big", g1: "head -c 5000000 /dev/urandom >big", g2: "echo 2 >small"})
+	report := r.collect()
+	r.wantNotices(report, "left behind: big of guest g1: no space left on device")
+	r.wantTree("big=0 small=2")
+	if class := fault.ClassOf(report.Left[0]); class != fault.NoSpace {
+		t.Errorf("the class is %s", class)
+	}
+}
+
+func TestCollect_NamesPatternsThatMatchInNoGuest(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{out: "a absent b", g1: "echo 1 >a", g2: "echo 2 >b"})
+	if got := r.collect().Missing; !slices.Equal(got, []string{"absent"}) {
+		t.Errorf("missing: %q", got)
+	}
+}
+
+func TestCollect_WithoutListingsOverwritesNothing(t *testing.T) {
+	r := newRig(t, "")
+	r.Unlisted = true
+	r.sh(".", "echo 0 | tee host/same host/other g1/job/same; echo 1 | tee g1/job/other g1/job/new g1/job/"+Marker)
+	r.wantNotices(r.collect(), "may have changed")
+	r.wantTree("aside/g1/other=1 new=1 other=0 same=0")
+}
+
+func TestWrittenSince_FollowsAClockThatIsSetBack(t *testing.T) {
+	s := staged{clock: clock{"boot", 50, 10_000}, at: time.Unix(10_000, 5)}
+	for now, want := range map[clock]time.Time{
+		{"boot", 150.9, 10_100}: s.at,
+		{"boot", 150, 99_000}:   s.at,
+		{"boot", 150, 1_100}:    time.Unix(996, 0),
+		{"other", 150, 10_100}:  {},
+	} {
+		if got := s.writtenSince(now); !got.Equal(want) {
+			t.Errorf("at %v: %v, want %v", now, got, want)
+		}
+	}
+}
+
+// wantProportion checks what small files and a sparse one cost.
+func wantProportion(t *testing.T, files int) {
+	const size, perFile = 100, 600 // bytes of data, and of listings and digests
+	r := newRig(t, "")
+	r.play(story{g1: "truncate -s 10G sparse; echo data | dd of=sparse bs=1M seek=7000 conv=notrunc status=none"})
+	for i := range files {
+		dir := fmt.Sprint(r.dir, "/g1/job/", i/1000)
+		must(t, os.MkdirAll(dir, 0o755))
+		must(t, os.WriteFile(fmt.Sprint(dir, "/", i), fmt.Appendf(nil, "%*d", size, i), 0o644))
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	begun, report := time.Now(), r.collect()
+	runtime.ReadMemStats(&after)
+	commands, received, grown := r.commands.Load(), r.bytes.Load(), int64(after.Sys-before.Sys)
+	t.Logf("%s, %d commands, %d bytes, %d MiB of memory", time.Since(begun), commands, received, grown>>20)
+	if report.Files != files+1 || len(report.Left) > 0 || commands > int64(20+files/500) ||
+		received > int64(files*(size+perFile)+1<<20) || grown > int64(files*4096+64<<20) {
+		t.Errorf("%d files have arrived; %q", report.Files, report.Notices())
+	}
+	r.sh("host", `[ "$(stat -c %s sparse)" = 10737418240 ] && [ "$(stat -c %b sparse)" -lt 256 ] &&
+		[ "$(dd if=sparse bs=1M skip=7000 count=1 status=none | head -n 1)" = data ] && diff -r 1 ../g1/job/1`)
+}
+
+func TestCollect_CostsAreInProportionToTheData(t *testing.T) { wantProportion(t, batchFiles+100) }
+
+// TestLong_ManyResults takes about 2 minutes.
+func TestLong_ManyResults(t *testing.T) { wantProportion(t, 100_000) }
