@@ -204,7 +204,7 @@ func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, 
 		Console:  r.env.Stdout, RawConsole: r.rawConsole, Notice: r.env.Notice,
 	}
 	if r.script.Command != nil {
-		r.script.configure(&cfg, remote.JobTarget(job))
+		r.script.configure(&cfg, remote.JobTarget(job), r.key)
 	}
 	return attempt.Run(ctx, cfg)
 }

@@ -6,10 +6,12 @@ import (
 	"io"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
@@ -19,16 +21,25 @@ import (
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/typed"
 )
 
 const scriptText = `With a COMMAND, the job copies it and the files of --in to all guests, runs it
 once in the first guest, shows its output instead of the consoles, copies its
 results to the current directory, and ends with its status. The command runs on
 across requeues. mpirun finds all guests; so does $FERMATA_HOSTFILE. The guests
-need cloud_init, and a network with a gateway.`
+need cloud_init, and a network with a gateway.
+
+Results are what is new or has changed in the working directory of any guest.
+Where guests disagree, or you have edited a file meanwhile, the other versions
+go to fermata-KEY.conflicts. A link to data that the command has written
+elsewhere in a guest brings that data, up to --link-limit.`
 
 // scriptFlags are the flags that need a command.
-var scriptFlags = []string{"in", "out", "env", "dir", "console", "boot-time"}
+var scriptFlags = []string{
+	"in", "out", "env", "dir", "console", "boot-time", "follow-links", "link-limit", "allow-init-errors", "skip-guest",
+}
 
 var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
@@ -37,7 +48,9 @@ type script struct {
 	jobscript.Job
 	variables []string // as given
 	console   bool
-	bootTime  time.Duration
+	linkLimit string // as given
+	// again returns the command line with which a job of a key copies what this one has left behind.
+	again func(key string) string
 }
 
 func (s *script) addFlags(c *cobra.Command) {
@@ -47,7 +60,11 @@ func (s *script) addFlags(c *cobra.Command) {
 	f.StringArrayVar(&s.variables, "env", nil, "`NAME[=VALUE]` of a variable for the command")
 	f.StringVar(&s.WorkDir, "dir", "job", "working `DIRECTORY` in the guests")
 	f.BoolVar(&s.console, "console", false, "copy the consoles to standard error")
-	f.DurationVar(&s.bootTime, "boot-time", 10*time.Minute, "`TIME` to wait for a login")
+	f.DurationVar(&s.BootTime, "boot-time", 10*time.Minute, "`TIME` for a login, or cloud-init")
+	f.BoolVar(&s.AllowInitErrors, "allow-init-errors", false, "run the command even if cloud-init fails")
+	f.BoolVar(&s.FollowLinks, "follow-links", false, "copy the content of links among the inputs")
+	f.StringSliceVar(&s.SkipGuests, "skip-guest", nil, "`GUEST` whose results are not needed")
+	f.StringVar(&s.linkLimit, "link-limit", "10GiB", "`SIZE` that a link may bring back")
 }
 
 // takeArguments checks the arguments of a command that runs a job, and keeps those after the dashes.
@@ -66,14 +83,38 @@ func (s *script) takeArguments(c *cobra.Command, args []string) error {
 			return errors.New(c.CommandPath() + ": --" + name + " needs a COMMAND after --")
 		}
 	}
+	s.again = func(key string) string { return lineWithKey(c, key, args, s.Command) }
 	return verb.Names("SPECIFICATION")(c, args)
+}
+
+// lineWithKey returns the command line of c for another job, which continues the cluster of a key.
+func lineWithKey(c *cobra.Command, key string, args, command []string) string {
+	words := append(strings.Fields(c.CommandPath()), "--key="+key)
+	if c.Flags().Lookup("job") != nil {
+		words = append(words, "--job=ID")
+	}
+	c.Flags().Visit(func(f *pflag.Flag) {
+		values := []string{f.Value.String()}
+		if list, is := f.Value.(pflag.SliceValue); is {
+			values = list.GetSlice()
+		}
+		for _, value := range values {
+			if !slices.Contains([]string{"key", "job", "fresh"}, f.Name) {
+				words = append(words, "--"+f.Name+"="+value)
+			}
+		}
+	})
+	return text.Shown(text.Command(slices.Concat(words, args, []string{"--"}, command)...))
 }
 
 // prepareScript completes the job's script, and checks it against the specification.
 func (r *runner) prepareScript() (err error) {
 	s := &r.script
-	if s.WorkDir = strings.TrimPrefix(s.WorkDir, "~/"); s.WorkDir == "" || s.bootTime <= 0 {
+	if s.WorkDir = strings.TrimPrefix(s.WorkDir, "~/"); s.WorkDir == "" || s.BootTime <= 0 {
 		return app.Usagef("--dir must not be empty, and --boot-time must be positive")
+	}
+	if s.LinkLimit, err = typed.Size(s.linkLimit, typed.Byte); err != nil {
+		return app.Usagef("--link-limit: %v", err)
 	}
 	for _, v := range s.variables {
 		name, value, given := strings.Cut(v, "=")
@@ -97,10 +138,16 @@ func (r *runner) prepareScript() (err error) {
 				"give it cloud_init: true, and one of its networks gateway: true")
 		}
 	}
+	for _, name := range s.SkipGuests {
+		if !slices.ContainsFunc(s.Guests, func(g jobscript.Guest) bool { return g.Name == name }) {
+			return app.Usagef("--skip-guest %q: the job logs in to no such guest", name)
+		}
+	}
 	if s.HostDir, err = os.Getwd(); err != nil {
 		return err
 	}
 	s.StateDir, s.Requeued, s.Poll = r.stateDir(), r.requeued, time.Second
+	s.Aside = "fermata-" + r.request.Key + ".conflicts"
 	s.Stdout, s.Stderr, s.Notice = r.env.Stdout, r.env.Stderr, r.env.Notice
 	if r.requeued { // the inputs are probably in the checkpoint
 		return nil
@@ -109,13 +156,13 @@ func (r *runner) prepareScript() (err error) {
 }
 
 // configure makes the script the work of an attempt.
-func (s *script) configure(cfg *attempt.Config, target remote.Target) {
+func (s *script) configure(cfg *attempt.Config, target remote.Target, key string) {
 	if cfg.Console = io.Discard; s.console {
 		cfg.Console = s.Stderr
 	}
 	cfg.WorksIn = s.Guests[0].Name
 	cfg.Work = func(ctx context.Context, cluster string) (int, error) {
-		status, err := s.Run(ctx, logins{target: target, cluster: cluster, bootTime: s.bootTime})
+		status, err := s.Run(ctx, logins{target: target, cluster: cluster, bootTime: s.BootTime})
 		if !errors.Is(err, jobscript.ErrResultsInGuest) {
 			return status, err
 		}
@@ -124,7 +171,8 @@ func (s *script) configure(cfg *attempt.Config, target remote.Target) {
 			return status, nil
 		}
 		return status, attempt.Unsaved{Err: fault.WithHint(err,
-			"a job with the same --key continues from the last checkpoint, and copies them again")}
+			"to fetch the rest from the last checkpoint, mend the cause, and run this in a new job in the same directory: "+
+				s.again(key))}
 	}
 }
 

@@ -24,6 +24,8 @@ func TestScript_Arguments(t *testing.T) {
 		{"c.yaml ./solve.sh", two, "unexpected argument"},
 		{"c.yaml --env 1=2 -- true", two, "want NAME"},
 		{"c.yaml -- ./absent.sh", two, "no such file"},
+		{"c.yaml --skip-guest b -- true", two, "no such guest"},
+		{"c.yaml --link-limit much -- true", two, "--link-limit"},
 		{"c.yaml -- true", "[{name: a}]", "cannot log in to guest a"},
 	} {
 		r := runner{env: &app.Env{Getenv: strings.ToLower}}
@@ -38,6 +40,17 @@ func TestScript_Arguments(t *testing.T) {
 		if got := fmt.Sprint(r.script.Command, r.script.Env, r.script.Guests, err); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %q", c.line, got, c.want)
 		}
+	}
+}
+
+func TestScript_NamesTheCommandThatFetchesTheRest(t *testing.T) {
+	var r runner
+	command := &cobra.Command{Use: "run", Args: r.script.takeArguments, Run: func(*cobra.Command, []string) {}}
+	r.addFlags(command)
+	command.SetArgs([]string{"c.yaml", "--fresh", "--out", "*.h5", "--out", "a,b", "--", "./solve.sh", "a b"})
+	const want = `run --key=17 '--out=*.h5' --out=a,b c.yaml -- ./solve.sh 'a b'`
+	if err := command.Execute(); err != nil || r.script.again("17") != want {
+		t.Errorf("%s, %v; want %s", r.script.again("17"), err, want)
 	}
 }
 

@@ -44,5 +44,8 @@ func (r *runner) forgetState(succeeded bool) {
 	if succeeded || r.key == r.id {
 		_ = os.Remove(r.allocationFile()) // most jobs have none
 	}
+	if succeeded && r.script.StateDir != "" {
+		_ = r.script.ForgetResults() // a job that begins anew forgets them, too
+	}
 	_ = os.Remove(r.stateDir()) // only if it is empty
 }

@@ -2,21 +2,24 @@
 //
 // Whether the command has begun, all that it has printed, and its status are files in that guest. So they are in
 // every checkpoint, and roll back with it. Each login reads them and does what is still to be done, so a login may
-// break at any point. The job itself remembers only which output it has shown; see transcript.go.
+// break at any point. The job itself remembers only which output it has shown (transcript.go), and which results it has
+// copied (package results).
 package jobscript
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/shell"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
@@ -24,9 +27,9 @@ import (
 
 // Shell is a login to a guest. *access.Session documents the methods.
 type Shell interface {
-	Run(ctx context.Context, command string, stdin io.Reader, stdout, stderr io.Writer) (status int, err error)
+	shell.Runner
 	CopyIn(ctx context.Context, from []string, to string, o access.CopyOptions) (access.Copied, error)
-	CopyOut(ctx context.Context, from []string, to string, o access.CopyOptions) (access.Copied, error)
+	Instance() string
 	Close() error
 }
 
@@ -36,7 +39,7 @@ type Guest struct {
 	VCPUs uint32
 }
 
-// Job is a command, and what it needs. All fields but Env, In, Out and Requeued are required.
+// Job is a command, and what it needs. Env, In, Out, SkipGuests and the switches are optional.
 type Job struct {
 	Command []string
 	Env     []string // NAME=VALUE
@@ -46,6 +49,14 @@ type Job struct {
 	WorkDir string   // its counterpart in the guests; relative to the home directory, unless absolute
 	Guests  []Guest  // the command runs in the first
 
+	FollowLinks bool     // links among the inputs are copied as their content
+	LinkLimit   int64    // see results.Config
+	SkipGuests  []string // their results are not wanted
+
+	BootTime        time.Duration // bounds the wait for cloud-init
+	AllowInitErrors bool          // the command runs although cloud-init has failed
+
+	Aside    string // see results.Config
 	StateDir string // on this machine, and the same for all attempts
 	Requeued bool   // an earlier attempt may have shown output, even if the guests have booted afresh
 
@@ -69,14 +80,19 @@ type run struct {
 	Job
 	cluster        Cluster
 	stdout, stderr *transcript
-	looked         bool // whether the command has begun
-	begun          bool // at the latest look
+	looked         bool  // whether the command has begun
+	begun          bool  // at the latest look
+	started        start // how it has begun, or is about to
+	fingerprint    func() fingerprint
+	changes        string // between the command that runs and this one, for a message
+	diskFull       bool   // the user has been told
 }
 
 // Run leads the command to its end, and returns its exit status. It keeps trying while the guests cannot be reached.
 // If ctx ends first, the command runs on, and another call continues.
 func (j Job) Run(ctx context.Context, c Cluster) (status int, err error) {
 	r := &run{Job: j, cluster: c, stdout: j.transcript("stdout", j.Stdout), stderr: j.transcript("stderr", j.Stderr)}
+	r.fingerprint = sync.OnceValue(j.fingerprint)
 	defer r.stdout.close()
 	defer r.stderr.close()
 	said := ""
@@ -119,25 +135,28 @@ func (r *run) try(ctx context.Context) (status int, err error) {
 		return 0, fmt.Errorf("%w: %w", errNoLogin, err)
 	}
 	defer func() { _ = first.Close() }() // every call has returned
-	answer, err := ask(ctx, first, "look for the script", nil, beganScript)
-	if err != nil {
+	if err := r.look(ctx, first); err != nil {
 		return 0, err
 	}
-	if r.begun = strings.Contains(answer, "begun"); !r.begun {
+	if !r.begun {
 		if !r.looked && !r.Requeued { // another job with this key has left them
 			r.stdout.forget()
 			r.stderr.forget()
+			_ = r.ForgetResults() // they would only let results replace those that it has put aside
 		}
 		r.looked = true
 		if err := r.begin(ctx, first); err != nil {
 			return 0, err
 		}
+	} else if !r.looked {
+		r.compare()
 	}
 	r.looked, r.begun = true, true
-	if status, err = r.follow(ctx, first); err != nil {
+	status, history, err := r.follow(ctx, first)
+	if err != nil {
 		return 0, err
 	}
-	err = r.stageOut(ctx, first)
+	err = r.collect(ctx, first, history)
 	if err != nil && !passes(err) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", ErrResultsInGuest, err)
 	}
@@ -146,9 +165,13 @@ func (r *run) try(ctx context.Context) (status int, err error) {
 
 func (r *run) begin(ctx context.Context, first Shell) error {
 	r.Notice("guest %s is up; copying the inputs as soon as cloud-init has set up the guests", r.Guests[0].Name)
+	if r.hasCopiedResults() {
+		r.Notice("the script begins anew, but an earlier attempt has already copied results, which may be among the inputs")
+	}
 	if err := r.cluster.Await(ctx, r.Guests[1:]); err != nil {
 		return err
 	}
+	r.started = startOf(first.Instance(), r.WorkDir, r.fingerprint())
 	if err := r.stageIn(ctx, first); err != nil {
 		return err
 	}
@@ -159,57 +182,20 @@ func (r *run) begin(ctx context.Context, first Shell) error {
 		ranks += int(g.VCPUs)
 	}
 	command, _ := r.inGuest()
-	args := append(append([]string{r.WorkDir, superviseScript, "FERMATA_NTASKS=" + strconv.Itoa(ranks)}, r.Env...),
-		"sh", "-c", `exec "$@"`, "sh") // env would take a command with = in its name for a variable
-	args = append(args, command...)
-	if _, err := ask(ctx, first, "start the script", strings.NewReader(hosts.String()), startScript, args...); err != nil {
+	args := slices.Concat(
+		[]string{r.WorkDir, r.started.String(), superviseScript, "FERMATA_NTASKS=" + strconv.Itoa(ranks)}, r.Env,
+		[]string{"sh", "-c", `exec "$@"`, "sh"}, // env would take a command with = in its name for a variable
+		command)
+	if _, err := ask(ctx, first, "start the script", hosts.String(), startScript, args...); err != nil {
 		return err
 	}
 	r.Notice("%s runs in guest %s", text.Shown(r.Command[0]), r.Guests[0].Name)
 	return nil
 }
 
-// follow shows the command's output until it has ended, and returns its status.
-func (r *run) follow(ctx context.Context, first Shell) (int, error) {
-	r.stdout.rewind()
-	r.stderr.rewind()
-	status, err := first.Run(ctx, script(followScript), nil, r.stdout, r.stderr)
-	if err != nil {
-		return 0, err
-	}
-	if status != 0 {
-		return 0, fault.New(fault.Unknown, "reading the output has ended with status %d", status)
-	}
-	answer, err := ask(ctx, first, "read the script's status", nil, statusScript)
-	if err != nil {
-		return 0, err
-	}
-	if status, err = strconv.Atoi(strings.TrimSpace(answer)); err != nil {
-		return 0, fault.WithHint(fault.New(fault.Internal, "the script has vanished from guest %s", r.Guests[0].Name),
-			"the guest has rebooted, or its processes were killed; --console shows what it prints")
-	}
-	return status, nil
-}
-
-// script returns the command line for one of the scripts in scripts.go.
-func script(body string, args ...string) string {
-	return access.Quote(append([]string{"sh", "-c", prelude + body, "fermata"}, args...)...)
-}
-
-// ask runs a script that must succeed, and returns its output.
-func ask(ctx context.Context, in Shell, what string, stdin io.Reader, body string, args ...string) (string, error) {
-	var out, complaints bytes.Buffer
-	// A shell's profile may print, too, so the answer begins after a NUL.
-	status, err := in.Run(ctx, script(`printf '\0'`+"\n"+body, args...), stdin, &out, &complaints)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", what, err)
-	}
-	if status != 0 {
-		said := text.Clip(strings.TrimSpace(complaints.String()), 500)
-		return "", fault.New(fault.Invalid, "%s: status %d: %s", what, status, text.Shown(said))
-	}
-	_, answer, _ := strings.Cut(out.String(), "\x00")
-	return answer, nil
+// ask runs one of the scripts in scripts.go, which must succeed, and returns its output.
+func ask(ctx context.Context, in Shell, what, stdin, body string, args ...string) (string, error) {
+	return shell.Script{What: what, Body: prelude + body, Args: args, Stdin: stdin}.Ask(ctx, in)
 }
 
 func (j Job) onHost(name string) string {

@@ -2,21 +2,20 @@ package jobscript
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/results"
+	"fermata/cmd/internal/shell/shelltest"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
 )
@@ -31,7 +30,9 @@ func must(t *testing.T, err error) {
 // homes is a cluster whose guests are directories, in which this machine's shell runs the real scripts.
 // experiments/slurm does the same with Slurm, QEMU and sshd.
 type homes struct {
-	dir string
+	dir  string
+	path string // of their programs
+	boot string // distinguishes clusters
 
 	mu      sync.Mutex
 	calls   int // guarded by mu
@@ -41,35 +42,31 @@ type homes struct {
 func (*homes) Await(context.Context, []Guest) error { return nil }
 
 func (h *homes) Login(_ context.Context, guest string) (Shell, error) {
-	s := shell{homes: h, home: filepath.Join(h.dir, guest)}
-	return s, os.MkdirAll(s.home, 0o700)
+	s := home{h, shelltest.Guest{Home: filepath.Join(h.dir, guest), Path: h.path}}
+	return s, os.MkdirAll(s.Home, 0o700)
 }
 
-type shell struct {
+type home struct {
 	*homes
-	home string
+	shelltest.Guest
 }
 
-func (shell) Close() error { return nil }
+func (home) Close() error { return nil }
 
-func (s shell) Run(ctx context.Context, line string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
-	cmd := exec.CommandContext(ctx, "sh", "-c", line)
-	cmd.Dir, cmd.Env = s.home, []string{"HOME=" + s.home, "PATH=/usr/bin:/bin"}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	if err := cmd.Run(); ctx.Err() != nil || cmd.ProcessState == nil {
-		return 0, cmp.Or(ctx.Err(), err)
-	}
+func (s home) Instance() string { return "i" + s.boot }
+
+func (s home) Run(ctx context.Context, line string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
+	line = strings.ReplaceAll(line, "/run/cloud-init", s.Home+"/cloud-init")
+	status, err := s.Guest.Run(ctx, line, stdin, stdout, stderr)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.calls++; s.calls == s.breakAt {
+	if s.calls++; s.calls == s.breakAt && err == nil {
 		return 0, fault.New(fault.Unknown, "the test has cut the connection")
 	}
-	return cmd.ProcessState.ExitCode(), nil
+	return status, err
 }
 
-func (s shell) CopyIn(ctx context.Context, from []string, to string, _ access.CopyOptions) (access.Copied, error) {
+func (s home) CopyIn(ctx context.Context, from []string, to string, _ access.CopyOptions) (access.Copied, error) {
 	var complaints strings.Builder
 	line := access.Quote(append(append([]string{"cp", "-rp"}, from...), to)...)
 	status, err := s.Run(ctx, line, nil, nil, &complaints)
@@ -77,10 +74,6 @@ func (s shell) CopyIn(ctx context.Context, from []string, to string, _ access.Co
 		err = errors.New(complaints.String())
 	}
 	return access.Copied{}, err
-}
-
-func (s shell) CopyOut(ctx context.Context, from []string, to string, p access.CopyOptions) (access.Copied, error) {
-	return s.CopyIn(ctx, from, to, p)
 }
 
 // output can be read while it is written.
@@ -106,13 +99,16 @@ type rig struct {
 	t        *testing.T
 	guests   *homes
 	out, err output
+	notices  output
 }
 
 func newRig(t *testing.T, script string) *rig {
 	r := &rig{t: t, guests: &homes{dir: t.TempDir()}}
 	r.Job = Job{
 		Command: []string{"./solve it=1.sh"}, HostDir: t.TempDir(), WorkDir: "my job", StateDir: t.TempDir(),
-		Guests: []Guest{{"g1", 2}, {"g2", 1}}, Stdout: &r.out, Stderr: &r.err, Notice: t.Logf, Poll: time.Millisecond,
+		Guests: []Guest{{"g1", 2}, {"g2", 1}}, Stdout: &r.out, Stderr: &r.err, Poll: time.Millisecond,
+		Notice:    func(format string, args ...any) { _, _ = fmt.Fprintf(&r.notices, format+"\n", args...) },
+		LinkLimit: 1 << 20, BootTime: time.Minute, Aside: "aside",
 	}
 	r.write(r.Command[0], "#!/bin/sh\n"+script)
 	return r
@@ -143,7 +139,7 @@ func TestRun_StagesInAndOut(t *testing.T) {
 	r := newRig(t, `cat "$FERMATA_HOSTFILE" data/a; echo "$FERMATA_NTASKS $X $1"
 echo one >&2; echo two >/dev/stderr
 echo edited >"$HOST/data/a"
-until [ data/b -nt .fermata-staged ]; do echo B >data/b; done
+echo B >data/b
 mkdir out; echo 42 >'out/the result'; echo dot >.hidden
 exit 3`)
 	r.write("data/a", "a\n")
@@ -156,7 +152,7 @@ exit 3`)
 		t.Errorf("standard error: %q", &r.err)
 	}
 	for name, want := range map[string]string{
-		"out/the result": "42\n", ".hidden": "dot\n", "data/b": "B\n", "data/a": "edited\n", stagedFile: "",
+		"out/the result": "42\n", ".hidden": "dot\n", "data/b": "B\n", "data/a": "edited\n", results.Marker: "",
 		filepath.Join(r.guests.dir, "g2/my job/data/b"): "b\n",
 	} {
 		r.wantFile(name, want)

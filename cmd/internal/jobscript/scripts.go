@@ -1,38 +1,74 @@
 package jobscript
 
-// The scripts need a POSIX shell, and setsid and readlink, which BusyBox has as well. A later version may continue a
-// job that this one has begun, so the files in $state are a format:
+import "fermata/cmd/internal/results"
+
+// The scripts need what package shell names, and setsid. Another release may continue a job that this one has begun,
+// so the files in $state are a format. These are symbolic links:
 //
-//	begun    a symbolic link to "BOOT-ID PID" of the supervisor
-//	status   a symbolic link to the exit status
-//	stdout, stderr, hosts
+//	instance  to the Shell.Instance of the cluster to which the others belong
+//	job       to the start of the command; see start.String
+//	dir       to its working directory
+//	begun     to "BOOT-ID PID" of the supervisor
+//	status    to the exit status
+//	spare     to a directory in memory; if the disk has been full, it has the rest of stdout and stderr, or status
+//	history   to a random word that the job chooses once the command has ended
 //
-// A symbolic link appears at once with its content, only one process can create it, and it fits on a full disk.
+// A symbolic link appears at once with its content, only one process can create it, and it fits on a full disk. The
+// files are stdout, stderr and hosts, and host.TOKEN with the baseline of package results. Each guest has
+// staged.TOKEN.GUEST, its listing. A job of 78b78aa6 or earlier has only begun, status, stdout, stderr and hosts.
 
-const prelude = `state=$HOME/.fermata-job
-`
+const (
+	stateInHome = ".fermata-job"
+	prelude     = `state=$HOME/` + stateInHome + "\n"
+)
 
-// stagedFile in the working directory lists the entries that it had after staging. It is written last.
-const stagedFile = ".fermata-staged"
+// lookScript takes the instance, and removes what another cluster has left on a disk that was saved as an image. Notes
+// without an instance are ours if they are from this boot. If the command has begun, it prints that, job and dir.
+const lookScript = `owner=$(readlink "$state/instance")
+if [ "$owner" != "$1" ]; then
+	begun=$(readlink "$state/begun")
+	[ -z "$owner" ] && [ "${begun% *}" = "$(cat /proc/sys/kernel/random/boot_id)" ] || rm -rf "$state" || exit
+	mkdir -p "$state" && ln -s "$1" "$state/instance" || exit
+fi
+[ ! -L "$state/begun" ] || printf 'begun\0%s\0%s' "$(readlink "$state/job")" "$(readlink "$state/dir")"`
 
-const beganScript = `[ ! -L "$state/begun" ] || echo begun`
+// cloudInitScript prints the result of cloud-init, or "late" after $2 seconds. All attempts share that time, whose
+// beginning it keeps under the name $1.
+const cloudInitScript = `command -v cloud-init >/dev/null && [ -d /run/cloud-init ] || exit 0
+until [ -e /run/cloud-init/result.json ]; do
+	read -r now idle </proc/uptime
+	if [ -z "$since" ] && ! since=$(readlink "$state/$1"); then
+		since=${now%.*}
+		mkdir -p "$state" && ln -s "$since" "$state/$1"
+	fi
+	[ $((${now%.*} - since)) -lt "$2" ] || { printf late; exit; }
+	sleep 1
+done
+cat /run/cloud-init/result.json`
 
-// prepareScript waits for the user's own cloud-config, which may mount the working directory, $1. It says whether the
-// files are there, as they are if that directory is shared.
-const prepareScript = `! command -v cloud-init >/dev/null || [ ! -d /run/cloud-init ] ||
-	until [ -e /run/cloud-init/result.json ]; do sleep 1; done
-mkdir -p -- "$1" || exit
-[ ! -e "$1/` + stagedFile + `" ] || echo staged`
+// prepareScript makes the working directory, $1. It says whether the guest has its listing, $2, or else whether the
+// directory has the mark of the token $3.
+const prepareScript = `mkdir -p -- "$1" || exit
+if [ -e "$HOME/$2" ]; then printf staged
+elif [ "$(readlink -- "$1/` + results.Marker + `")" = "$3" ]; then printf shared
+fi`
 
-// stagedScript takes the working directory, and the command if that was copied.
-const stagedScript = `cd -- "$1" || exit
-[ -z "$2" ] || chmod u+x "$2" || exit
-find . -mindepth 1 -maxdepth 1 -print0 >` + stagedFile + `.new && mv ` + stagedFile + `.new ` + stagedFile
+// markScript lets other guests see that they share the working directory, $1, with the first.
+const markScript = `cd -- "$1" && rm -f ` + results.Marker + ` && ln -s "$2" ` + results.Marker
 
-// startScript takes the working directory, superviseScript, and the arguments of env. It reads the host file.
+const (
+	storeBaselineScript = `cat >"$state/host.$1"`
+	baselineScript      = `[ ! -e "$state/host.$1" ] || cat "$state/host.$1"`
+)
+
+// startScript takes the working directory, the start, superviseScript, and the arguments of env. It reads the host
+// file.
 const startScript = `mkdir -p "$state" && cd -- "$1" || exit
 [ ! -L "$state/begun" ] || exit 0
-supervise=$2; shift 2
+for memory in /dev/shm /run /tmp "$state"; do [ ! -d "$memory" ] || [ ! -w "$memory" ] || break; done
+rm -f ` + results.Marker + ` && ln -sfn -- "$1" "$state/dir" && ln -sfn "$2" "$state/job" || exit
+[ -L "$state/spare" ] || ln -s "$(mktemp -u "$memory/fermata-XXXXXX")" "$state/spare" || exit
+supervise=$3; shift 3
 cat >"$state/hosts" && : >>"$state/stdout" && : >>"$state/stderr" || exit
 [ -p "$state/out" ] || mkfifo "$state/out" || exit
 [ -p "$state/err" ] || mkfifo "$state/err" || exit
@@ -46,41 +82,86 @@ until [ -L "$state/begun" ]; do
 	sleep 0.1
 done`
 
+// keepFunction copies its input to the file $1. cat would drop what it has read when the disk is full. So each piece
+// goes through a buffer in memory, which has its pages from the beginning, and no name. The position in the buffer
+// gives the size of the piece, which the dd of BusyBox does not print. Once the disk has refused a piece, the rest goes
+// to the spare directory. If that is full, too, it is dropped, and the command lives on.
+const keepFunction = `keep() {
+	piece() {
+		{ dd bs=32768 count=1 >&6 2>/dev/null && read -r pos n </proc/self/fdinfo/6; } 6<>/proc/self/fd/5 && [ "$n" -gt 0 ]
+	}
+	show() { dd if=/proc/self/fd/5 bs="$n" count=1 2>/dev/null; }
+	size=0
+	if buffer=$(mktemp "$spare.XXXXXX") && exec 5<>"$buffer" && rm "$buffer" && piece </dev/zero; then
+		while piece; do
+			if ! show >>"$state/$1"; then
+				mkdir -p -m 700 "$spare"
+				show | tail -c +$(($(stat -c %s "$state/$1") - size + 1)) >"$spare/$1" && cat >>"$spare/$1"
+				exec cat >/dev/null
+			fi
+			size=$((size + n))
+			[ "$n" = 32768 ] || sleep 0.1
+		done
+	fi
+	cat >>"$state/$1" || cat >/dev/null
+}
+`
+
 // superviseScript runs the command unless another supervisor was first. The command has its own process group, for
 // "kill 0". It writes to pipes, because "echo >/dev/stderr" would truncate a file. Processes that it leaves behind may
 // keep them open for five seconds.
-const superviseScript = `state=$1; shift
+const superviseScript = keepFunction + `state=$1; shift
 ln -s "$(cat /proc/sys/kernel/random/boot_id) $$" "$state/begun" || exit
 sync "$state"
-cat "$state/out" >>"$state/stdout" & out=$!
-cat "$state/err" >>"$state/stderr" & err=$!
+spare=$(readlink "$state/spare")
+keep stdout <"$state/out" & out=$!
+keep stderr <"$state/err" & err=$!
 setsid env "$@" >"$state/out" 2>"$state/err"
 status=$?
 { trap 'kill $!; exit' TERM; sleep 5 & wait; kill "$out" "$err"; } & limit=$!
 wait "$out" "$err"
 kill "$limit"
-ln -s "$status" "$state/status"`
+ln -s "$status" "$state/status" || { mkdir -p -m 700 "$spare" && ln -s "$status" "$spare/status"; }`
 
-// followScript prints all output from the beginning, and ends when the supervisor has.
-const followScript = `exec 3<"$state/stdout" 4<"$state/stderr"
+// The statuses with which followScript reports a full disk.
+const (
+	homeIsFull    = 98
+	workDirIsFull = 99
+)
+
+// followScript prints all output from the beginning, and ends when the supervisor has. If it is given the working
+// directory, it also ends when a disk is full. A spare file is opened before the one that it continues is read, because
+// that one does not grow afterwards.
+const followScript = `exec 3<"$state/stdout" 4<"$state/stderr" 5</dev/null 6</dev/null
+spare=$(readlink "$state/spare") || spare=$state/spare
+full() { set -- $(stat -f -c '%a %S %b' -- "$1" 2>/dev/null); [ "${3:-0}" -gt 0 ] && [ $(($1 * $2)) -lt 1048576 ]; }
+dir=$1 turn=0 out= err=
 set -- $(readlink "$state/begun")
 [ "$1" = "$(cat /proc/sys/kernel/random/boot_id)" ] && runs=yes || runs=
 while :; do
 	[ ! -L "$state/status" ] && [ -e "/proc/$2/fd/0" ] || runs= # a zombie has no descriptors
+	[ -n "$out" ] || [ ! -e "$spare/stdout" ] || { exec 5<"$spare/stdout"; out=yes; }
+	[ -n "$err" ] || [ ! -e "$spare/stderr" ] || { exec 6<"$spare/stderr"; err=yes; }
 	cat <&3 && cat <&4 >&2 || exit
+	[ -z "$out$err" ] || { cat <&5 && cat <&6 >&2; } || exit
+	[ -z "$dir" ] || [ -z "$out$err" ] || exit 98
+	if [ -n "$dir" ] && { [ -z "$runs" ] || [ $((turn += 1)) = 10 ]; }; then
+		turn=0
+		! full "$dir" || exit 99
+		! full "$state" || exit 98
+	fi
 	[ -n "$runs" ] || exit 0
 	sleep 1
 done`
 
-const statusScript = `readlink "$state/status" || :`
+// diskScript prints the line of df for a directory.
+const diskScript = `df -P -- "$1" | tail -n 1`
 
-// entriesScript lists the entries of the working directory after staging, an empty name, and the present ones.
-const entriesScript = `cd -- "$1" && cat ` + stagedFile + ` && printf '\0' && find . -mindepth 1 -maxdepth 1 -print0`
+// statusScript prints the status, if there is one, and the history. $1 becomes that if there is none yet.
+const statusScript = `readlink "$state/status" || readlink "$(readlink "$state/spare")/status" || exit 0
+[ -L "$state/history" ] || ln -s "$1" "$state/history" 2>/dev/null
+readlink "$state/history" || echo "$1"`
 
-// changedScript lists the files that were written after staging.
-const changedScript = `cd -- "$1" && { find . -type f -newer ` + stagedFile + ` -print0 || :; }`
-
-// matchScript lists the files that match the pattern $2.
-const matchScript = `cd -- "$1" || exit
-IFS=
-for name in $2; do [ ! -e "$name" ] || printf '%s\0' "$name"; done`
+// historyScript fails unless the command has ended, and the history is $1 or could not be stored.
+const historyScript = `[ -L "$state/status" ] || [ -L "$(readlink "$state/spare")/status" ] || exit
+[ ! -L "$state/history" ] || [ "$(readlink "$state/history")" = "$1" ]`

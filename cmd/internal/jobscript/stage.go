@@ -6,19 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/results"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 const (
@@ -99,18 +97,18 @@ func hasDOSLines(name string) bool {
 
 // stageIn copies the inputs to all guests. The first comes first, because the others may share its directory.
 func (r *run) stageIn(ctx context.Context, first Shell) error {
-	if err := r.stageInto(ctx, first, r.progress("to guest "+r.Guests[0].Name)); err != nil {
+	if err := r.stageInto(ctx, first, r.Guests[0].Name); err != nil {
 		return fmt.Errorf("guest %s: %w", r.Guests[0].Name, err)
 	}
 	others, ctx := errgroup.WithContext(ctx)
 	others.SetLimit(guestsAtOnce)
 	for _, g := range r.Guests[1:] {
 		others.Go(func() error {
-			shell, err := r.cluster.Login(ctx, g.Name)
+			in, err := r.cluster.Login(ctx, g.Name)
 			if err != nil {
 				return fmt.Errorf("guest %s: %w: %w", g.Name, errNoLogin, err)
 			}
-			if err := errors.Join(r.stageInto(ctx, shell, r.progress("to guest "+g.Name)), shell.Close()); err != nil {
+			if err := errors.Join(r.stageInto(ctx, in, g.Name), in.Close()); err != nil {
 				return fmt.Errorf("guest %s: %w", g.Name, err)
 			}
 			return nil
@@ -119,100 +117,82 @@ func (r *run) stageIn(ctx context.Context, first Shell) error {
 	return others.Wait()
 }
 
-func (r *run) stageInto(ctx context.Context, shell Shell, progress func(done, total int64)) error {
-	answer, err := ask(ctx, shell, "make the working directory", nil, prepareScript, r.WorkDir)
-	if err != nil || answer != "" {
+func (r *run) stageInto(ctx context.Context, in Shell, guest string) error {
+	if err := r.awaitCloudInit(ctx, in, guest); err != nil {
 		return err
 	}
+	g, isFirst := r.started.guest(guest), guest == r.Guests[0].Name
+	if isFirst { // cloud-init may have mounted another home
+		if _, err := ask(ctx, in, "look for the script", "", lookScript, in.Instance()); err != nil {
+			return err
+		}
+	}
+	found, err := ask(ctx, in, "make the working directory", "", prepareScript, g.WorkDir, g.Listing, r.started.token)
+	if err != nil || found == "staged" {
+		return err
+	}
+	if isFirst {
+		if err := r.noteHost(ctx, in); err != nil {
+			return err
+		}
+	}
+	shared := found == "shared" && !isFirst
+	if !shared {
+		if err := r.copyInputs(ctx, in, guest); err != nil {
+			return err
+		}
+	}
+	if isFirst {
+		if _, err := ask(ctx, in, "mark the working directory", "", markScript, g.WorkDir, r.started.token); err != nil {
+			return err
+		}
+	}
+	dangling, err := results.NoteGuest(ctx, in, g, shared)
+	if isFirst && len(dangling) > 0 {
+		r.Notice("these links among the inputs lead nowhere in the guests: %s; --follow-links copies their content",
+			results.Names(dangling))
+	}
+	return err
+}
+
+// noteHost comes before the inputs are read, so that no later edit can pass for the original.
+func (r *run) noteHost(ctx context.Context, first Shell) error {
+	var inputs []string
+	for _, name := range r.inputs() {
+		inputs = append(inputs, r.onHost(name))
+	}
+	baseline := results.NoteHost(ctx, r.HostDir, inputs).Marshal()
+	_, err := ask(ctx, first, "store the list of the job's directory", baseline, storeBaselineScript, r.started.token)
+	return err
+}
+
+func (r *run) copyInputs(ctx context.Context, in Shell, guest string) error {
+	options := access.CopyOptions{Progress: r.progress("to guest " + guest), FollowLinks: r.FollowLinks}
 	for _, name := range r.inputs() {
 		from, dir := r.onHost(name), path.Join(r.WorkDir, path.Dir(r.placeOf(name)))
 		if r.placeOf(name) == "." {
 			from = r.HostDir + "/." // its contents
 		}
-		if _, err := ask(ctx, shell, "make a directory", nil, `mkdir -p -- "$1"`, dir); err != nil {
+		if _, err := ask(ctx, in, "make a directory", "", `mkdir -p -- "$1"`, dir); err != nil {
 			return err
 		}
-		if _, err := shell.CopyIn(ctx, []string{from}, dir, access.CopyOptions{Progress: progress}); err != nil {
+		copied, err := in.CopyIn(ctx, []string{from}, dir, options)
+		if fault.ClassOf(err) == fault.NoSpace {
+			err = fault.WithHint(err, largerDisk)
+		}
+		if err != nil {
 			return fmt.Errorf("copy %s: %w", name, err)
 		}
+		if len(copied.Skipped) > 0 && guest == r.Guests[0].Name {
+			r.Notice("skipped pipes, sockets and devices among the inputs: %s", results.Names(copied.Skipped))
+		}
 	}
-	program := ""
-	if command, copied := r.inGuest(); copied {
-		program = command[0]
+	command, copied := r.inGuest()
+	if !copied {
+		return nil
 	}
-	_, err = ask(ctx, shell, "list the inputs", nil, stagedScript, r.WorkDir, program)
+	_, err := ask(ctx, in, "make the script executable", "", `cd -- "$1" && chmod u+x "$2"`, r.WorkDir, command[0])
 	return err
-}
-
-// stageOut copies results from the first guest. If some are missing, it still copies the others.
-func (r *run) stageOut(ctx context.Context, first Shell) error {
-	names, missing, err := r.results(ctx, first)
-	if err != nil {
-		return err
-	}
-	byDir := map[string][]string{}
-	for _, name := range names {
-		if name = path.Clean(name); !filepath.IsLocal(name) {
-			return fault.New(fault.Invalid, "%s is outside the working directory", text.Shown(name))
-		}
-		byDir[path.Dir(name)] = append(byDir[path.Dir(name)], r.WorkDir+"/"+name)
-	}
-	files, size := 0, int64(0)
-	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
-		if err := os.MkdirAll(r.onHost(dir), 0o777); err != nil {
-			return err
-		}
-		copied, err := first.CopyOut(ctx, byDir[dir], r.onHost(dir),
-			access.CopyOptions{Progress: r.progress("from guest " + r.Guests[0].Name)})
-		if err != nil {
-			return err
-		}
-		files, size = files+copied.Files, size+copied.Bytes
-	}
-	if files > 0 {
-		r.Notice("copied the results to %s (files: %d, bytes: %d)", r.HostDir, files, size)
-	}
-	if len(missing) > 0 {
-		return fault.New(fault.NotFound, "the script has left no %s", strings.Join(missing, ", "))
-	}
-	return nil
-}
-
-// results returns the names to copy back, and the patterns that match nothing.
-func (r *run) results(ctx context.Context, first Shell) (names, missing []string, _ error) {
-	const what = "list the results"
-	for _, pattern := range r.Out {
-		matches, err := ask(ctx, first, what, nil, matchScript, r.WorkDir, pattern)
-		if err != nil {
-			return nil, nil, err
-		}
-		if names = append(names, split(matches)...); matches == "" {
-			missing = append(missing, pattern)
-		}
-	}
-	if len(r.Out) > 0 {
-		slices.Sort(names)
-		return slices.Compact(names), missing, nil
-	}
-	entries, entriesErr := ask(ctx, first, what, nil, entriesScript, r.WorkDir)
-	changed, changedErr := ask(ctx, first, what, nil, changedScript, r.WorkDir)
-	before, now, _ := strings.Cut(entries, "\x00\x00")
-	old := map[string]bool{"./" + stagedFile: true}
-	for _, name := range split(before) {
-		old[name] = true
-	}
-	names = slices.DeleteFunc(split(now), func(name string) bool { return old[name] })
-	// An input is copied back only file by file, so that the user's later changes to the others survive.
-	for _, name := range split(changed) {
-		if top, _, _ := strings.Cut(strings.TrimPrefix(name, "./"), "/"); old["./"+top] {
-			names = append(names, name)
-		}
-	}
-	return names, nil, errors.Join(entriesErr, changedErr)
-}
-
-func split(list string) []string {
-	return strings.FieldsFunc(list, func(r rune) bool { return r == 0 })
 }
 
 // progress returns a function that reports a long copy now and then.

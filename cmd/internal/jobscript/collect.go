@@ -1,0 +1,132 @@
+package jobscript
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"fermata/cmd/internal/results"
+	"fermata/protocol/fault"
+)
+
+func (j Job) journal() string { return filepath.Join(j.StateDir, "results") }
+
+func (j Job) hasCopiedResults() bool {
+	_, err := os.Stat(j.journal())
+	return err == nil
+}
+
+// ForgetResults removes the list of the results that have arrived, when no job will continue this one.
+func (j Job) ForgetResults() error {
+	if err := os.Remove(j.journal()); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// collect copies the results of all guests. It returns nil only if they are all here.
+func (r *run) collect(ctx context.Context, first Shell, history string) error {
+	baseline, err := ask(ctx, first, "read the list of the job's directory", "", baselineScript, r.started.token)
+	if err != nil {
+		return err
+	}
+	// If the cluster goes back to a checkpoint, another guest accepts a login, but has the files of an earlier time.
+	var asking sync.Mutex // sshd allows few sessions
+	stillEnded := func(ctx context.Context) error {
+		asking.Lock()
+		defer asking.Unlock()
+		if _, err := ask(ctx, first, "ask for the script's end", "", historyScript, history); err != nil {
+			return fault.Wrap(fault.Unknown, err, "")
+		}
+		return nil
+	}
+	cfg := results.Config{
+		Login: func(ctx context.Context, guest string) (results.Login, error) {
+			if guest == r.Guests[0].Name {
+				return borrowed{first}, nil
+			}
+			in, err := r.reach(ctx, guest)
+			if err == nil {
+				if err = stillEnded(ctx); err != nil {
+					_ = in.Close() // it has run nothing
+				}
+			}
+			return in, err
+		},
+		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Unlisted: r.started.token == "",
+		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
+		Journal: r.journal(), History: history,
+	}
+	shows := map[string]func(done, total int64){}
+	for _, g := range r.Guests {
+		if !slices.Contains(r.SkipGuests, g.Name) {
+			cfg.Guests, shows[g.Name] = append(cfg.Guests, r.started.guest(g.Name)), r.progress("from guest "+g.Name)
+		}
+	}
+	for _, name := range r.inputs() {
+		if place := r.placeOf(name); filepath.Join(r.HostDir, place) == filepath.Clean(r.onHost(name)) {
+			cfg.Inputs = append(cfg.Inputs, place)
+		}
+	}
+	if cfg.Unlisted {
+		r.Notice("an earlier release of Fermata has begun this job without listing the files, so none is overwritten")
+	}
+	cfg.Progress = func(guest string, done, total int64) { shows[guest](done, total) }
+	report, err := results.Collect(ctx, cfg)
+	if err == nil {
+		err = stillEnded(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return r.report(report)
+}
+
+func (r *run) report(report results.Report) error {
+	if report.Files > 0 {
+		r.Notice("copied the results to %s (files: %d, bytes: %d)", r.HostDir, report.Files, report.Bytes)
+	}
+	for _, line := range report.Notices() {
+		r.Notice("%s", line)
+	}
+	if r.changes != "" && len(report.Left) == 0 { // --fresh would discard what is left
+		r.Notice("the status and the results are from before the changes to the %s; %s", r.changes, beginAnew)
+	}
+	switch {
+	case len(report.Left) > 0:
+		if i := slices.IndexFunc(report.Left, func(l results.Left) bool { return l.Guest != "" && l.Name == "" }); i >= 0 {
+			r.Notice("if you need no results of guest %s, give --skip-guest=%[1]s", report.Left[i].Guest)
+		}
+		return report.Left[0]
+	case len(report.Missing) > 0:
+		return fault.New(fault.NotFound, "the script has left no %s", strings.Join(report.Missing, ", "))
+	}
+	return nil
+}
+
+// reach logs in to a guest other than the first, which may have ended for good while the command ran.
+func (r *run) reach(ctx context.Context, guest string) (results.Login, error) {
+	if in, err := r.cluster.Login(ctx, guest); err == nil {
+		return in, nil
+	}
+	r.Notice("waiting for guest %s, which may have results", guest)
+	if err := r.cluster.Await(ctx, []Guest{{Name: guest}}); err != nil {
+		return nil, err
+	}
+	in, err := r.cluster.Login(ctx, guest)
+	if err != nil {
+		return nil, fmt.Errorf("guest %s: %w: %w", guest, errNoLogin, err)
+	}
+	return in, nil
+}
+
+// borrowed is a login that somebody else closes.
+type borrowed struct{ Shell }
+
+func (borrowed) Close() error { return nil }

@@ -1,0 +1,62 @@
+package jobscript
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+
+	"fermata/cmd/internal/shell"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+const largerDisk = "give the disk a larger size in the specification, and the next job --fresh"
+
+// follow shows the command's output until it has ended. It returns its status, and the history for package results.
+func (r *run) follow(ctx context.Context, first Shell) (status int, history string, err error) {
+	if err := r.showOutput(ctx, first); err != nil {
+		return 0, "", err
+	}
+	answer, err := ask(ctx, first, "read the script's status", "", statusScript, rand.Text())
+	if err != nil {
+		return 0, "", err
+	}
+	if _, err := fmt.Sscan(answer, &status, &history); err != nil {
+		return 0, "", fault.WithHint(fault.New(fault.Internal, "the script has vanished from guest %s", r.Guests[0].Name),
+			"the guest has rebooted, or its processes were killed; --console shows what it prints")
+	}
+	return status, history, nil
+}
+
+func (r *run) showOutput(ctx context.Context, first Shell) error {
+	for {
+		watched := r.started.dir
+		if r.diskFull {
+			watched = ""
+		}
+		r.stdout.rewind()
+		r.stderr.rewind()
+		status, err := first.Run(ctx, shell.Line(prelude+followScript, watched), nil, r.stdout, r.stderr)
+		switch {
+		case err != nil || status == 0:
+			return err
+		case status == homeIsFull:
+			r.warnOfFullDisk(ctx, first, stateInHome)
+		case status == workDirIsFull:
+			r.warnOfFullDisk(ctx, first, watched)
+		default:
+			return fault.New(fault.Unknown, "reading the output has ended with status %d", status)
+		}
+	}
+}
+
+func (r *run) warnOfFullDisk(ctx context.Context, first Shell, dir string) {
+	disk := "a disk"
+	line, _ := ask(ctx, first, "name the disk", "", diskScript, dir) // the warning matters more than the name
+	if f := strings.Fields(line); len(f) >= 6 {
+		disk = text.Shown(fmt.Sprintf("%s (mounted on %s)", f[0], strings.Join(f[5:], " ")))
+	}
+	r.diskFull = true
+	r.Notice("%s has run out of space in guest %s, so results may be incomplete; %s", disk, r.Guests[0].Name, largerDisk)
+}

@@ -1,0 +1,130 @@
+package jobscript
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fermata/cmd/internal/results"
+)
+
+// start says how a command has begun. The first guest keeps it.
+type start struct {
+	token string // names the files of its staging; empty: an earlier release has begun it
+	dir   string // its working directory
+	fingerprint
+}
+
+// fingerprint has digests of the things that a job gives to its guests, in the order of fingerprinted.
+type fingerprint [4]string
+
+var fingerprinted = fingerprint{"command line", "variables", "script", "inputs"}
+
+// unknown stands for a digest that could not be computed.
+const unknown = "-"
+
+// startOf derives the token from the fingerprint, so that a job with other inputs does not count as staged.
+func startOf(instance, dir string, f fingerprint) start {
+	return start{token: digest(append([]string{instance, dir}, f[:]...)...), dir: dir, fingerprint: f}
+}
+
+// String returns the token and the fingerprint. It is shorter than 60 bytes, so ext4 keeps a link to it in the inode.
+func (s start) String() string { return s.token + " " + strings.Join(s.fingerprint[:], " ") }
+
+func (s start) guest(name string) results.Guest {
+	return results.Guest{Name: name, WorkDir: s.dir, Listing: stateInHome + "/staged." + s.token + "." + name}
+}
+
+func digest(words ...string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", words))
+	return fmt.Sprintf("%x", sum[:5])
+}
+
+// look finds out whether the command has begun, and how.
+func (r *run) look(ctx context.Context, first Shell) error {
+	answer, err := ask(ctx, first, "look for the script", "", lookScript, first.Instance())
+	if err != nil {
+		return err
+	}
+	parts := strings.SplitN(answer, "\x00", 3)
+	if r.begun = len(parts) == 3; r.begun {
+		r.started = start{dir: cmp.Or(parts[2], r.WorkDir)}
+		if words := strings.Fields(parts[1]); len(words) > 0 {
+			r.started.token = words[0]
+			copy(r.started.fingerprint[:], words[1:])
+		}
+	}
+	return nil
+}
+
+// compare warns if the command that runs is not that of this job.
+func (r *run) compare() {
+	var changed []string
+	// Nobody expects a job that is requeued to read its inputs again, and results may have changed them.
+	readsInputs := !r.Requeued && !r.hasCopiedResults()
+	for i, now := range r.fingerprint() {
+		before := cmp.Or(r.started.fingerprint[i], unknown)
+		if before != unknown && now != unknown && before != now && (readsInputs || fingerprinted[i] != "inputs") {
+			changed = append(changed, fingerprinted[i])
+		}
+	}
+	if r.changes = strings.Join(changed, " and the "); r.changes != "" {
+		r.Notice("the guests continue from a checkpoint, so the changes to the %s have no effect; %s", r.changes, beginAnew)
+	} else if readsInputs && slices.ContainsFunc(r.In, func(name string) bool { return r.placeOf(name) == "." }) {
+		r.Notice("the guests continue from a checkpoint, with the files that the first job has copied; %s", beginAnew)
+	}
+}
+
+const beginAnew = "to begin anew, submit a job with --fresh"
+
+func (j Job) fingerprint() fingerprint {
+	return fingerprint{
+		digest(slices.Concat(j.Command, []string{j.WorkDir})...), digest(j.Env...), j.scriptDigest(), j.inputsDigest(),
+	}
+}
+
+func (j Job) scriptDigest() string {
+	if _, copied := j.inGuest(); !copied {
+		return unknown
+	}
+	f, err := os.Open(j.onHost(j.Command[0]))
+	if err != nil {
+		return unknown
+	}
+	defer func() { _ = f.Close() }() // only read
+	sum := sha256.New()
+	if _, err := io.Copy(sum, f); err != nil {
+		return unknown
+	}
+	return digest(string(sum.Sum(nil)))
+}
+
+// inputsDigest goes by names, sizes and times. It leaves out the job's directory as a whole, which has its output.
+func (j Job) inputsDigest() string {
+	sum := sha256.New()
+	for _, name := range j.In {
+		if _, _ = fmt.Fprintf(sum, "%q", name); j.placeOf(name) == "." { // a hash never fails
+			continue
+		}
+		top, err := filepath.EvalSymlinks(j.onHost(name))
+		if err == nil {
+			err = filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
+				if err == nil && !info.IsDir() {
+					_, err = fmt.Fprintf(sum, "%q %d %d", path[len(top):], info.Size(), info.ModTime().Unix())
+				}
+				return err
+			})
+		}
+		if err != nil {
+			return unknown
+		}
+	}
+	return digest(string(sum.Sum(nil)))
+}

@@ -1,0 +1,211 @@
+package jobscript
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"fermata/cmd/internal/results"
+	"fermata/cmd/internal/shell/shelltest"
+	"fermata/protocol/fault"
+	"fermata/protocol/mustrun"
+)
+
+func (r *rig) ofGuest(name string) string { return filepath.Join(r.guests.dir, name) }
+
+func (r *rig) wantNotices(text string, times int) {
+	r.t.Helper()
+	if got := strings.Count(r.notices.String(), text); got != times {
+		r.t.Errorf("%d notices have %q, want %d:\n%s", got, text, times, &r.notices)
+	}
+}
+
+func TestRun_SaysThatAChangedCommandHasNoEffect(t *testing.T) {
+	for want, change := range map[string]func(*rig){
+		"":                 func(*rig) {},
+		"the command line": func(r *rig) { r.Command, r.WorkDir = append(r.Command, "200"), "elsewhere" },
+		"the variables":    func(r *rig) { r.Env = []string{"N=2"} },
+		"the script":       func(r *rig) { r.write(r.Command[0], "#!/bin/sh\necho new") },
+		"the inputs":       func(r *rig) { r.write("data/a", "longer") },
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, `echo begun; `+waitsForGo+`; echo old >result`)
+			r.write("data/a", "a")
+			r.In = []string{"data"}
+			r.interrupt("begun\n")
+			r.write(r.ofGuest("g1/go"), "")
+			change(r)
+			r.finish(0, "begun\n")
+			r.wantFile("result", "old\n")
+			times := min(len(want), 2) // at the beginning and at the end
+			r.wantNotices("changes to "+want, times)
+			r.wantNotices("--fresh", times)
+		})
+	}
+}
+
+func TestRun_BeginsInAnImageThatWasSavedFromAJob(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `echo one; echo 1 >first; exit 3`)
+	r.finish(3, "one\n")
+	r.guests.boot, r.HostDir = "next", t.TempDir()
+	r.write(r.Command[0], "#!/bin/sh\necho two; echo 2 >second")
+	r.finish(0, "one\ntwo\n")
+	r.wantFile("second", "2\n")
+	r.wantFile("first", "")
+}
+
+func TestRun_ContinuesAJobOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	must(t, err)
+	for boot, want := range map[string]string{strings.TrimSpace(string(boot)): "old", "of-a-saved-image": "new"} {
+		r := newRig(t, `echo new | tee result`)
+		state := r.ofGuest("g1/" + stateInHome)
+		for name, content := range map[string]string{
+			state + "/stdout": "old\n", state + "/stderr": "", r.ofGuest("g1/my job/result"): "old\n",
+			r.ofGuest("g1/my job/" + results.Marker): "./a\x00", r.ofGuest("g2/my job/" + results.Marker): "./a\x00",
+		} {
+			r.write(name, content)
+		}
+		must(t, os.Symlink(boot+" 1", state+"/begun"))
+		must(t, os.Symlink("0", state+"/status"))
+		r.finish(0, want+"\n")
+		r.wantFile("result", want+"\n")
+		r.wantFile(results.Marker, "")
+	}
+}
+
+func TestRun_ShowsAllOutputWhileTheDiskIsFull(t *testing.T) {
+	mustrun.Need(t, mustrun.NetNS) // and so may mount
+	var numbers strings.Builder
+	for i := range 40_000 { // more than a pipe holds
+		fmt.Fprintln(&numbers, i+1)
+	}
+	for tools, path := range map[string]string{"coreutils": shelltest.Coreutils, "busybox": shelltest.BusyBox(t)} {
+		t.Run(tools, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, `echo before; until [ -s ~/.fermata-job/stdout ]; do sleep 0.1; done
+				cat /dev/zero >scratch; seq 40000; seq 40000 >&2; rm scratch; echo 42 >result`)
+			r.guests.path = path
+			must(t, syscall.Mount("none", r.guests.dir, "tmpfs", 0, "size=4m"))
+			t.Cleanup(func() {
+				spare, _ := os.Readlink(r.ofGuest("g1/" + stateInHome + "/spare"))
+				must(t, os.RemoveAll(spare))
+				must(t, syscall.Unmount(r.guests.dir, syscall.MNT_DETACH))
+			})
+			r.finish(0, "before\n"+numbers.String())
+			cause, rest, _ := strings.Cut(r.err.String(), "\n")
+			if !strings.Contains(cause, "No space left") || rest != numbers.String() {
+				t.Errorf("standard error has %q and %d more bytes", cause, len(rest))
+			}
+			r.wantFile("result", "42\n")
+			r.wantNotices("(mounted on "+r.guests.dir+") has run out of space in guest g1", 1)
+		})
+	}
+}
+
+func TestRun_EndsIfCloudInitFailsOrNeverEnds(t *testing.T) {
+	const failed = `{"v1": {"errors": ["('scripts-user', RuntimeError('1 failures'))"]}}`
+	for name, c := range map[string]struct {
+		result string
+		allow  bool
+		class  fault.Class
+		want   string
+	}{
+		"succeeds":   {`{"v1": {"errors": []}}`, false, fault.None, "runs in guest g1"},
+		"never ends": {"", false, fault.Deadline, "guest g2: cloud-init has not ended after 1s; --console"},
+		"fails":      {failed, false, fault.Invalid, "guest g2: cloud-init has failed: ('scripts-user'"},
+		"may fail":   {failed, true, fault.None, "cloud-init has failed in guest g2: ('scripts-user'"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, "")
+			r.BootTime, r.AllowInitErrors, r.guests.path = time.Second, c.allow, t.TempDir()+":"+shelltest.Coreutils
+			must(t, os.Symlink("/bin/true", filepath.SplitList(r.guests.path)[0]+"/cloud-init"))
+			if must(t, os.MkdirAll(r.ofGuest("g2/cloud-init"), 0o700)); c.result != "" {
+				r.write(r.ofGuest("g2/cloud-init/result.json"), c.result)
+			}
+			_, err := r.Run(t.Context(), r.guests)
+			if said := fmt.Sprint(&r.notices, err); fault.ClassOf(err) != c.class || !strings.Contains(said, c.want) {
+				t.Errorf("class %s, %s; want %s and %q", fault.ClassOf(err), said, c.class, c.want)
+			}
+		})
+	}
+}
+
+// troubled is a cluster in which something happens at each login to the second guest, once the command has ended.
+type troubled struct {
+	*homes
+	happen func() error
+}
+
+func (c troubled) Await(ctx context.Context, guests []Guest) error {
+	_, err := c.Login(ctx, guests[0].Name)
+	return err
+}
+
+func (c troubled) Login(ctx context.Context, guest string) (Shell, error) {
+	if _, err := os.Lstat(filepath.Join(c.dir, "g1", stateInHome, "history")); err == nil && guest == "g2" {
+		if err := c.happen(); err != nil {
+			return nil, err
+		}
+	}
+	return c.homes.Login(ctx, guest)
+}
+
+func TestRun_TakesNoResultsFromAGuestThatHasGoneBack(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `echo whole >"$HOME/../g2/my job/rank1"`)
+	state := r.ofGuest("g1/" + stateInHome)
+	_, err := r.Run(t.Context(), troubled{r.guests, func() error {
+		r.write(r.ofGuest("g2/my job/rank1"), "half")
+		return errors.Join(os.Remove(state+"/status"), os.Remove(state+"/history"))
+	}})
+	if err == nil || !strings.Contains(err.Error(), "vanished") { // a real rollback brings the script back
+		t.Errorf("the job has ended with %v", err)
+	}
+	r.wantFile("rank1", "")
+}
+
+func TestRun_FailsForAGuestThatIsDownUnlessItIsSkipped(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `echo 1 >result`)
+	down := troubled{r.guests, func() error { return fault.New(fault.Deadline, "no login") }}
+	if _, err := r.Run(t.Context(), down); !errors.Is(err, ErrResultsInGuest) {
+		t.Errorf("the job has ended with %v", err)
+	}
+	r.wantFile("result", "1\n")
+	r.wantNotices("--skip-guest=g2", 1)
+	r.SkipGuests = []string{"g2"}
+	if _, err := r.Run(t.Context(), down); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestRun_SaysThatItsDirectoryIsNotCopiedAgain(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `echo begun; `+waitsForGo)
+	r.Command, r.In = []string{"sh", r.Command[0]}, []string{"."}
+	r.interrupt("begun\n")
+	r.write(r.ofGuest("g1/go"), "")
+	r.finish(0, "begun\n")
+	r.wantNotices("--fresh", 1)
+}
+
+func TestRun_TellsLeftResultsFromMissingOnes(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `rm -r ~/../g2/.fermata-job; echo 1 >log; exit 1`)
+	r.Out = []string{"log", "absent"}
+	if status, err := r.Run(t.Context(), r.guests); status != 1 || err == nil || fault.ClassOf(err) == fault.NotFound {
+		t.Errorf("status %d, %v", status, err)
+	}
+	r.wantFile("log", "1\n")
+}
