@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -246,20 +247,31 @@ const (
 	slowSave = 150 * time.Millisecond
 	// tolerance is how much longer a silence may be because the machine is busy.
 	tolerance = 40 * time.Millisecond
+	// slowDrain is the time after which a guest that still drains lets others be cut, and waits for them.
+	slowDrain = 50 * time.Millisecond
+	// answerTime is how long a guest that is not held up may need for an answer.
+	answerTime = 5 * time.Second
 )
 
 // saveSlowly makes saving a guest's devices take as long as it does with a disk. In a coloured cut, it also lasts
-// until all other guests have answered the observer, so that the cut fails if one of them waits for this one.
-func (b *rig) saveSlowly(o *observer, cut api.Cut) {
+// until all other guests have answered the observer. The result is set if one of them waits for this one instead.
+func (b *rig) saveSlowly(o *observer, cut api.Cut) (heldUp *atomic.Bool) {
+	heldUp = new(atomic.Bool)
 	for i, m := range b.machines {
 		m.onSave = func(ctx context.Context) error {
 			time.Sleep(slowSave) // simulates the work of a disk, does not wait for anything
 			since := time.Now()
 			return wait.Until(ctx, time.Millisecond, func() (bool, error) {
-				return cut != api.Cut_CUT_COLOURED || o.heard(since, i), nil
+				late := time.Since(since) > answerTime
+				if cut != api.Cut_CUT_COLOURED || o.heard(since, i) {
+					return true, nil
+				}
+				heldUp.CompareAndSwap(false, late)
+				return late, nil
 			})
 		}
 	}
+	return heldUp
 }
 
 // wantSilencesReported compares the agent's reports with what an observer measures, and returns the greatest EarlyUs.
@@ -267,12 +279,16 @@ func (b *rig) wantSilencesReported(cut api.Cut) (early uint64) {
 	b.t.Helper()
 	const rounds = 3
 	o := b.observe(len(b.machines))
-	b.saveSlowly(o, cut)
+	heldUp := b.saveSlowly(o, cut)
 	var short, understated, overlong int
 	for attempt := range uint64(machinetest.Attempts) {
 		short, understated, overlong = 0, 0, 0
 		for round := range uint64(rounds) {
 			seen, reports := b.cutObserved(o, 2+attempt*rounds+round, cut, -1)
+			drainedSlowly := func(r *api.GuestReport) bool { return int64(r.DrainUs) >= slowDrain.Microseconds() }
+			if heldUp.Swap(false) && !slices.ContainsFunc(reports, drainedSlowly) {
+				b.t.Fatal("a guest was silent during another's cut, although all had drained in time")
+			}
 			for i, r := range reports {
 				early = max(early, r.EarlyUs)
 				reported := time.Duration(r.SilentUs) * time.Microsecond
