@@ -50,7 +50,7 @@ func TestDownload_IsABeginningOfAGrowingFile(t *testing.T) {
 	if err := errors.Join(err, clientErr); err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = client.Close(); <-served }()
+	defer func() { _, _ = client.Close(), <-served }()
 
 	err = inGuest{Client: client}.download(t.Context(), entry{"log", "log", file}, "copy", func(int) error { return nil })
 	got, _ := os.ReadFile("copy")

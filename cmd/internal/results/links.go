@@ -168,7 +168,8 @@ func (s *survey) behind(ctx context.Context, links []link) ([]record, error) {
 		ends[l.end] = ends[l.end] || l.named
 	}
 	wanted := func(name string) bool {
-		for ; !ends[name] && name != path.Dir(name); name = path.Dir(name) {
+		for !ends[name] && name != path.Dir(name) {
+			name = path.Dir(name)
 		}
 		return ends[name]
 	}

@@ -243,7 +243,7 @@ func TestCollect_NamesWhatTheUserCannotRead(t *testing.T) {
 	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
-			bothTools(t, func(t *testing.T, r *rig) {
+			bothTools(t, func(_ *testing.T, r *rig) {
 				r.unprivileged = true
 				r.play(story{before: prepare, g1: script + "; echo 1 >result"})
 				r.wantNotices(r.collect(), notices)
