@@ -4191,9 +4191,12 @@ func (x *ScreenshotReply) GetPng() []byte {
 // AttachRequest has a target if it is the first of its call, and otherwise data. The guest reads the end of its
 // input when the caller closes its side of the call.
 type AttachRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Target        *AttachTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Target *AttachTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	Data   []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
+	// The guest reads a reset after the earlier data, and the call fails. Cancelling the call resets, too, but may lose
+	// data. An agent of release 78b78aa6 ignores this field.
+	Abort         bool `protobuf:"varint,3,opt,name=abort,proto3" json:"abort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4240,6 +4243,13 @@ func (x *AttachRequest) GetData() []byte {
 		return x.Data
 	}
 	return nil
+}
+
+func (x *AttachRequest) GetAbort() bool {
+	if x != nil {
+		return x.Abort
+	}
+	return false
 }
 
 // AttachTarget has a port or console, or neither if the caller only wants the keys.
@@ -4327,7 +4337,8 @@ func (x *AttachTarget) GetEpoch() uint64 {
 	return 0
 }
 
-// AttachReply says that the connection is made if it is the first of its call. Later ones have data or end.
+// AttachReply says that the connection is made if it is the first of its call. Later ones have data or end. After
+// a reset, the call fails with class unknown-outcome.
 type AttachReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []byte                 `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"` // see protocol/login
@@ -5797,13 +5808,14 @@ type NICStatus struct {
 	FramesReceived uint64                 `protobuf:"varint,4,opt,name=frames_received,json=framesReceived,proto3" json:"frames_received,omitempty"` // received by the fabric from the guest
 	FramesSent     uint64                 `protobuf:"varint,5,opt,name=frames_sent,json=framesSent,proto3" json:"frames_sent,omitempty"`             // sent by the fabric to the guest
 	FramesDropped  uint64                 `protobuf:"varint,6,opt,name=frames_dropped,json=framesDropped,proto3" json:"frames_dropped,omitempty"`
-	FramesHeld     uint64                 `protobuf:"varint,7,opt,name=frames_held,json=framesHeld,proto3" json:"frames_held,omitempty"`                                                // waiting for the guest now
-	Bridge         string                 `protobuf:"bytes,8,opt,name=bridge,proto3" json:"bridge,omitempty"`                                                                           // bridge of the node if the card bypasses the fabric; the counters are then those of its TAP device
-	FramesRecorded uint64                 `protobuf:"varint,9,opt,name=frames_recorded,json=framesRecorded,proto3" json:"frames_recorded,omitempty"`                                    // recorded as channel state of checkpoints
-	FramesInjected uint64                 `protobuf:"varint,10,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`                                   // recorded frames that the last restart delivered again
-	Drops          map[string]uint64      `protobuf:"bytes,11,rep,name=drops,proto3" json:"drops,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // frames_dropped by reason
-	FramesSpoofed  uint64                 `protobuf:"varint,12,opt,name=frames_spoofed,json=framesSpoofed,proto3" json:"frames_spoofed,omitempty"`                                      // sent by the guest with the address of another card: delivered, but the address is not learnt
-	Address        string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                        // that the gateway of its network gives it; empty: the network has none
+	FramesHeld     uint64                 `protobuf:"varint,7,opt,name=frames_held,json=framesHeld,proto3" json:"frames_held,omitempty"`                                                      // waiting for the guest now
+	Bridge         string                 `protobuf:"bytes,8,opt,name=bridge,proto3" json:"bridge,omitempty"`                                                                                 // bridge of the node if the card bypasses the fabric; the counters are then those of its TAP device
+	FramesRecorded uint64                 `protobuf:"varint,9,opt,name=frames_recorded,json=framesRecorded,proto3" json:"frames_recorded,omitempty"`                                          // recorded as channel state of checkpoints
+	FramesInjected uint64                 `protobuf:"varint,10,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`                                         // recorded frames that the last restart delivered again
+	Drops          map[string]uint64      `protobuf:"bytes,11,rep,name=drops,proto3" json:"drops,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // frames_dropped by reason
+	FramesSpoofed  uint64                 `protobuf:"varint,12,opt,name=frames_spoofed,json=framesSpoofed,proto3" json:"frames_spoofed,omitempty"`                                            // sent by the guest with the address of another card: delivered, but the address is not learnt
+	Address        string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                              // that the gateway of its network gives it; empty: the network has none
+	Refusals       map[string]uint64      `protobuf:"bytes,14,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by that gateway since its start, by reason; empty if there are none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5927,6 +5939,13 @@ func (x *NICStatus) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *NICStatus) GetRefusals() map[string]uint64 {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
 }
 
 // Checkpoint is the report of one committed checkpoint.
@@ -12748,10 +12767,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
 	"\x0fScreenshotReply\x12\x10\n" +
-	"\x03png\x18\x01 \x01(\fR\x03png\"U\n" +
+	"\x03png\x18\x01 \x01(\fR\x03png\"k\n" +
 	"\rAttachRequest\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.fermata.v1.AttachTargetR\x06target\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\x96\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x14\n" +
+	"\x05abort\x18\x03 \x01(\bR\x05abort\"\x96\x01\n" +
 	"\fAttachTarget\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x12\n" +
@@ -12898,7 +12918,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
 	"lastUnixNs\x12\x1d\n" +
 	"\n" +
-	"last_cause\x18\x03 \x01(\tR\tlastCause\"\xfa\x03\n" +
+	"last_cause\x18\x03 \x01(\tR\tlastCause\"\xf8\x04\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -12915,9 +12935,13 @@ const file_fermata_proto_rawDesc = "" +
 	" \x01(\x04R\x0eframesInjected\x126\n" +
 	"\x05drops\x18\v \x03(\v2 .fermata.v1.NICStatus.DropsEntryR\x05drops\x12%\n" +
 	"\x0eframes_spoofed\x18\f \x01(\x04R\rframesSpoofed\x12\x18\n" +
-	"\aaddress\x18\r \x01(\tR\aaddress\x1a8\n" +
+	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
+	"\brefusals\x18\x0e \x03(\v2#.fermata.v1.NICStatus.RefusalsEntryR\brefusals\x1a8\n" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
+	"\rRefusalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x94\a\n" +
 	"\n" +
@@ -13683,7 +13707,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 166)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 167)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13858,9 +13882,10 @@ var file_fermata_proto_goTypes = []any{
 	nil,                             // 170: fermata.v1.RestartRequest.OnEntry
 	nil,                             // 171: fermata.v1.BranchRequest.OnEntry
 	nil,                             // 172: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 173: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 174: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 175: fermata.v1.NodeTier.NewestEntry
+	nil,                             // 173: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 174: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 175: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 176: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
@@ -13916,235 +13941,236 @@ var file_fermata_proto_depIdxs = []int32{
 	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
 	86,  // 51: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
 	172, // 52: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	89,  // 53: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 54: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	90,  // 55: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	92,  // 56: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	25,  // 57: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	24,  // 58: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	90,  // 59: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	94,  // 60: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	85,  // 61: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	103, // 62: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	96,  // 63: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	12,  // 64: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	173, // 65: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	150, // 66: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	97,  // 67: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	98,  // 68: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 69: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 70: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	101, // 71: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	102, // 72: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	99,  // 73: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	95,  // 74: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	107, // 75: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	57,  // 76: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	106, // 77: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	106, // 78: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	151, // 79: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	57,  // 80: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	107, // 81: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	107, // 82: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	73,  // 83: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	74,  // 84: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	110, // 85: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	75,  // 86: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	75,  // 87: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	107, // 88: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	111, // 89: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	120, // 90: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	121, // 91: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	119, // 92: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	118, // 93: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 94: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	117, // 95: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	116, // 96: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	115, // 97: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	145, // 98: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	123, // 99: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	107, // 100: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	114, // 101: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	122, // 102: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	143, // 103: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	99,  // 104: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	100, // 105: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 106: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 107: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 108: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	124, // 109: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	128, // 110: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 111: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	107, // 112: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	107, // 113: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	85,  // 114: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	107, // 115: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	107, // 116: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	135, // 117: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 118: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 119: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	152, // 120: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	135, // 121: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	135, // 122: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	142, // 123: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	143, // 124: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	89,  // 125: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	145, // 126: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	119, // 127: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	144, // 128: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	128, // 129: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	135, // 130: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	174, // 131: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	175, // 132: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	151, // 133: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	154, // 134: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	153, // 135: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	156, // 136: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	158, // 137: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	155, // 138: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	142, // 139: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	155, // 140: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	154, // 141: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	159, // 142: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	159, // 143: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	155, // 144: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	151, // 145: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	165, // 146: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	18,  // 147: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 148: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 149: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 150: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 151: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 152: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 153: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 154: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 155: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 156: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 157: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 158: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 159: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 160: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 161: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	148, // 162: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	45,  // 163: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 164: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 165: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 166: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 167: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 168: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 169: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 170: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	57,  // 171: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	58,  // 172: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	62,  // 173: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	64,  // 174: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	65,  // 175: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	66,  // 176: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	68,  // 177: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 178: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	70,  // 179: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	76,  // 180: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	77,  // 181: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	78,  // 182: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 183: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 184: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 185: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 186: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	104, // 187: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	108, // 188: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	125, // 189: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	124, // 190: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	129, // 191: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	131, // 192: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	133, // 193: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	66,  // 194: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	68,  // 195: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 196: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	70,  // 197: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	109, // 198: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	112, // 199: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	136, // 200: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	138, // 201: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	140, // 202: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	146, // 203: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	153, // 204: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	160, // 205: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	161, // 206: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	151, // 207: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	163, // 208: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	156, // 209: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	166, // 210: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	167, // 211: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	84,  // 212: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 213: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	84,  // 214: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	83,  // 215: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	83,  // 216: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 217: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	84,  // 218: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	84,  // 219: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	83,  // 220: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	61,  // 221: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 222: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 223: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	88,  // 224: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	83,  // 225: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 226: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	83,  // 227: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	83,  // 228: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	83,  // 229: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 230: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	95,  // 231: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	95,  // 232: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	83,  // 233: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 234: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 235: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	57,  // 236: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	59,  // 237: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	63,  // 238: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	61,  // 239: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	61,  // 240: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	67,  // 241: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	69,  // 242: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	81,  // 243: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 244: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	75,  // 245: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	79,  // 246: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	79,  // 247: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	83,  // 248: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 249: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 250: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 251: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	105, // 252: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	95,  // 253: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	126, // 254: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	127, // 255: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	130, // 256: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	132, // 257: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	134, // 258: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	67,  // 259: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	69,  // 260: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	81,  // 261: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72,  // 262: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	111, // 263: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	113, // 264: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	137, // 265: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	139, // 266: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	141, // 267: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	147, // 268: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	157, // 269: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	141, // 270: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	141, // 271: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	162, // 272: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	164, // 273: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	165, // 274: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	168, // 275: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	168, // 276: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	212, // [212:277] is the sub-list for method output_type
-	147, // [147:212] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	173, // 53: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	89,  // 54: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 55: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	90,  // 56: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	92,  // 57: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 58: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 59: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	90,  // 60: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	94,  // 61: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	85,  // 62: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	103, // 63: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	96,  // 64: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 65: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	174, // 66: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	150, // 67: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	97,  // 68: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	98,  // 69: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 70: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 71: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	101, // 72: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	102, // 73: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	99,  // 74: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	95,  // 75: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	107, // 76: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	57,  // 77: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	106, // 78: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	106, // 79: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	151, // 80: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	57,  // 81: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	107, // 82: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	107, // 83: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	73,  // 84: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	74,  // 85: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	110, // 86: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	75,  // 87: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	75,  // 88: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	107, // 89: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	111, // 90: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	120, // 91: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	121, // 92: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	119, // 93: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	118, // 94: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 95: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	117, // 96: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	116, // 97: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	115, // 98: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	145, // 99: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	123, // 100: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	107, // 101: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	114, // 102: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	122, // 103: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	143, // 104: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	99,  // 105: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	100, // 106: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 107: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 108: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 109: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	124, // 110: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	128, // 111: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 112: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	107, // 113: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	107, // 114: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	85,  // 115: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	107, // 116: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	107, // 117: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	135, // 118: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 119: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 120: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	152, // 121: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	135, // 122: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	135, // 123: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	142, // 124: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	143, // 125: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	89,  // 126: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	145, // 127: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	119, // 128: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	144, // 129: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	128, // 130: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	135, // 131: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	175, // 132: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	176, // 133: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	151, // 134: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	154, // 135: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	153, // 136: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	156, // 137: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	158, // 138: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	155, // 139: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	142, // 140: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	155, // 141: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	154, // 142: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	159, // 143: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	159, // 144: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	155, // 145: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	151, // 146: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	165, // 147: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 148: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 149: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 150: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 151: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 152: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 153: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 154: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 155: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 156: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 157: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 158: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 159: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 160: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 161: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 162: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	148, // 163: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 164: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 165: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 166: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 167: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 168: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 169: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 170: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 171: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	57,  // 172: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	58,  // 173: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	62,  // 174: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	64,  // 175: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	65,  // 176: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	66,  // 177: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	68,  // 178: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 179: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	70,  // 180: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	76,  // 181: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	77,  // 182: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	78,  // 183: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 184: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 185: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 186: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 187: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	104, // 188: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	108, // 189: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	125, // 190: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	124, // 191: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	129, // 192: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	131, // 193: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	133, // 194: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	66,  // 195: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	68,  // 196: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 197: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	70,  // 198: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	109, // 199: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	112, // 200: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	136, // 201: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	138, // 202: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	140, // 203: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	146, // 204: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	153, // 205: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	160, // 206: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	161, // 207: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	151, // 208: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	163, // 209: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	156, // 210: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	166, // 211: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	167, // 212: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	84,  // 213: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 214: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	84,  // 215: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	83,  // 216: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	83,  // 217: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 218: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	84,  // 219: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	84,  // 220: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	83,  // 221: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	61,  // 222: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 223: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 224: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	88,  // 225: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	83,  // 226: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 227: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	83,  // 228: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	83,  // 229: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	83,  // 230: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 231: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	95,  // 232: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	95,  // 233: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	83,  // 234: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 235: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 236: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	57,  // 237: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	59,  // 238: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	63,  // 239: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	61,  // 240: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	61,  // 241: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	67,  // 242: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	69,  // 243: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	81,  // 244: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 245: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	75,  // 246: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	79,  // 247: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	79,  // 248: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	83,  // 249: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 250: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 251: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 252: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	105, // 253: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	95,  // 254: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	126, // 255: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	127, // 256: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	130, // 257: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	132, // 258: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	134, // 259: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	67,  // 260: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	69,  // 261: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	81,  // 262: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	72,  // 263: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	111, // 264: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	113, // 265: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	137, // 266: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	139, // 267: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	141, // 268: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	147, // 269: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	157, // 270: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	141, // 271: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	141, // 272: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	162, // 273: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	164, // 274: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	165, // 275: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	168, // 276: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	168, // 277: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	213, // [213:278] is the sub-list for method output_type
+	148, // [148:213] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -14166,7 +14192,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   166,
+			NumMessages:   167,
 			NumExtensions: 0,
 			NumServices:   6,
 		},
