@@ -68,3 +68,26 @@ func TestStart_GivesAllNodesOneNewSecret(t *testing.T) {
 		t.Error("two clusters have one secret")
 	}
 }
+
+func TestAttach_RelaysAnAbortAfterItsData(t *testing.T) {
+	c := newRig(t, "n1").ready(0)
+	c.running("web", "a")
+	call, err := c.Attach(t.Context())
+	for _, req := range []*api.AttachRequest{
+		{Target: &api.AttachTarget{Cluster: "web", Guest: "a", Port: 7}}, {Data: []byte("half")}, {Abort: true},
+	} {
+		if err == nil {
+			err = call.Send(req)
+		}
+	}
+	var got []byte
+	for err == nil {
+		var reply *api.AttachReply
+		reply, err = call.Recv()
+		got = append(got, reply.GetData()...)
+	}
+	if string(got) != "a on n1: half" {
+		t.Errorf("got %q before the error", got)
+	}
+	wantFault(t, err, fault.Aborted, "the caller has reset the connection")
+}

@@ -3,10 +3,12 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net"
+	"syscall"
 
 	"google.golang.org/grpc"
 
@@ -51,10 +53,13 @@ func Next(stream Stream) (*api.AttachRequest, error) {
 	return req, nil
 }
 
-// Feed writes the caller's data to w until the caller closes its side. If w fails, Feed discards the rest, because
-// the guest's last output may still be on its way. Only the end of the call interrupts it, so a handler that runs it
-// in a goroutine cannot wait for that.
-func Feed(stream Stream, w io.Writer) error {
+// Feed writes the caller's data to w until the caller closes its side, or aborts, which is an error. If w fails, Feed
+// discards the rest, because the guest's last output may still be on its way. Only the end of the call interrupts it,
+// so a handler that runs it in a goroutine cannot wait for that.
+func Feed(stream Stream, w io.Writer) error { return feed(stream, w, func() {}) }
+
+// feed is Feed, and calls lost when it begins to discard.
+func feed(stream Stream, w io.Writer, lost func()) error {
 	for {
 		req, err := Next(stream)
 		if errors.Is(err, io.EOF) {
@@ -65,6 +70,10 @@ func Feed(stream Stream, w io.Writer) error {
 		}
 		if _, err := w.Write(req.GetData()); err != nil {
 			w = io.Discard
+			lost()
+		}
+		if req.GetAbort() {
+			return fault.New(fault.Aborted, "the caller has reset the connection")
 		}
 	}
 }
@@ -75,34 +84,48 @@ type Duplex interface {
 	CloseWrite() error
 }
 
-// Serve copies between a call and a guest until both have ended their output, or ctx ends. It closes guest.
+// resetError says that the guest's end of a connection has broken. It matches syscall.ECONNRESET.
+type resetError struct{}
+
+func (resetError) Error() string { return "the guest or its gateway has reset the connection" }
+func (resetError) Unwrap() error { return syscall.ECONNRESET }
+
+// Serve copies between a call and a guest until both have ended their output, or ctx ends. It closes guest, and calls
+// its CloseWrite before only if the caller has ended in the ordinary way.
+//
+// On error (unknown-outcome) the guest has reset the connection, and the caller has got all that came before.
 func Serve(ctx context.Context, stream Stream, guest Duplex) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	context.AfterFunc(ctx, func() { _ = guest.Close() })
-	fed := make(chan struct{})
+	reset := fault.Wrap(fault.Unknown, resetError{}, "")
+	fed := make(chan error, 2) // the first counts: that data were lost, or that all have arrived
 	go func() {
-		if err := Feed(stream, guest); err != nil {
+		if err := feed(stream, guest, func() { fed <- reset }); err != nil {
 			cancel(err)
 			return
 		}
 		_ = guest.CloseWrite() // fails if the guest has gone, which Read reports
-		close(fed)
+		fed <- nil
 	}()
 	buf := make([]byte, MaxDataBytes)
 	for ended := false; !ended; {
-		n, err := guest.Read(buf)
+		n, readErr := guest.Read(buf)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		ended = err != nil // a reset is an end, too
-		if err := stream.Send(&api.AttachReply{Data: buf[:n], End: ended}); err != nil {
-			return err
+		if ended = errors.Is(readErr, io.EOF); ended || n > 0 {
+			if err := stream.Send(&api.AttachReply{Data: buf[:n], End: ended}); err != nil {
+				return err
+			}
+		}
+		if readErr != nil && !ended {
+			return reset
 		}
 	}
 	select {
-	case <-fed:
-		return nil
+	case err := <-fed:
+		return cmp.Or(context.Cause(ctx), err)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}

@@ -1,17 +1,22 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"fermata/protocol/api"
 	"fermata/protocol/login"
 )
+
+// abortTime is how long Abort leaves a guest to take the earlier data, and an older agent to ignore it.
+const abortTime = 10 * time.Second
 
 // Conn is the caller's end of a call.
 //
@@ -63,16 +68,21 @@ func (c *Conn) Read(p []byte) (int, error) {
 		}
 		reply, err := c.stream.Recv()
 		if err != nil && !errors.Is(err, io.EOF) {
-			c.mu.Lock()
-			c.err = err
-			c.mu.Unlock()
-			return 0, err
+			return 0, c.fail(err)
 		}
 		c.unread, c.ended = reply.GetData(), err != nil || reply.GetEnd()
 	}
 	n := copy(p, c.unread)
 	c.unread = c.unread[n:]
 	return n, nil
+}
+
+// fail notes why the call has failed, and returns the first reason.
+func (c *Conn) fail(err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.err = cmp.Or(c.err, err)
+	return c.err
 }
 
 // Write returns io.EOF if the call has ended. Read then returns the reason.
@@ -89,8 +99,16 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 // CloseWrite ends the guest's input. It counts as writing.
 func (c *Conn) CloseWrite() error { return c.stream.CloseSend() }
 
+// Abort takes the place of CloseWrite if the input has failed: the guest gets what was written, and then a reset. That
+// is done when Read or Wait fails, within 10 s, and Read then returns cause. Abort counts as writing.
+func (c *Conn) Abort(cause error) {
+	_ = c.fail(cause) // an earlier reason stays
+	time.AfterFunc(abortTime, c.cancel)
+	_ = c.stream.Send(&api.AttachRequest{Abort: true}) // fails if the call has ended, which has reset the guest, too
+}
+
 // Wait returns when the guest has got all that was written. Call it once Read has returned io.EOF.
-// Somebody has to call CloseWrite.
+// Somebody has to call CloseWrite or Abort.
 func (c *Conn) Wait() error {
 	if _, err := c.stream.Recv(); !errors.Is(err, io.EOF) {
 		return err
@@ -98,7 +116,7 @@ func (c *Conn) Wait() error {
 	return nil
 }
 
-// Close ends the call at once, and may discard data.
+// Close ends the call at once, and may discard data. Without an earlier CloseWrite, the guest reads a reset.
 func (c *Conn) Close() error {
 	c.cancel()
 	return nil
