@@ -21,9 +21,11 @@ import (
 const linger = 10 * time.Second
 
 // DialGuest connects to a TCP port of a guest, through the coordinator and the gateway of the guest's network. As with
-// a net.Dialer, ctx limits only the dialling. The connection has deadlines and the method CloseWrite.
+// a net.Dialer, ctx limits only the dialling. The connection has deadlines and the methods CloseWrite and
+// SetLinger of a net.TCPConn.
 //
-// It outlasts checkpoints, and fails with class aborted when the cluster is rolled back, restarted or stopped.
+// It outlasts checkpoints, and fails with class aborted when the cluster is rolled back, restarted or stopped. After a
+// reset, its errors match syscall.ECONNRESET.
 func (c *Client) DialGuest(ctx context.Context, cluster, guest string, port uint16) (net.Conn, error) {
 	if port == 0 {
 		return nil, fault.New(fault.Invalid, "port 0: must be between 1 and 65535")
@@ -57,11 +59,13 @@ func (c *Client) attach(ctx context.Context, target *api.AttachTarget) (*guestCo
 
 // guestConn is a net.Conn on top of a call. A call has no deadlines, so a pipe for each direction provides them.
 type guestConn struct {
-	call    *attach.Conn
-	peer    guestAddress
-	in, out net.Conn // the caller's ends of the pipes
-	end     context.CancelFunc
-	closed  atomic.Bool
+	call     *attach.Conn
+	peer     guestAddress
+	in, out  net.Conn // the caller's ends of the pipes
+	end      context.CancelFunc
+	closed   atomic.Bool
+	resets   atomic.Bool // Close does; see SetLinger
+	finished atomic.Bool // CloseWrite was called
 }
 
 // carry copies between the call and the other ends of the pipes. It returns at most linger after Close.
@@ -72,7 +76,11 @@ func (g *guestConn) carry(received, sent net.Conn) {
 	sending.Go(func() {
 		// Only a failed call makes these fail, and Read reports that.
 		_, _ = io.Copy(g.call, sent)
-		_ = g.call.CloseWrite()
+		if g.closed.Load() && g.resets.Load() && !g.finished.Load() {
+			g.call.Abort(net.ErrClosed)
+		} else {
+			_ = g.call.CloseWrite()
+		}
 		_ = sent.Close()
 	})
 	_, err := io.Copy(received, g.call)
@@ -92,7 +100,7 @@ func (g *guestConn) Read(p []byte) (int, error) {
 	case err != nil && g.closed.Load():
 		err = net.ErrClosed
 	case errors.Is(err, io.EOF):
-		err = cmp.Or(g.call.Err(), io.EOF)
+		err = cmp.Or(g.failure(), io.EOF)
 	}
 	return n, err
 }
@@ -103,13 +111,36 @@ func (g *guestConn) Write(p []byte) (int, error) {
 	case err != nil && g.closed.Load():
 		err = net.ErrClosed
 	case errors.Is(err, io.ErrClosedPipe):
-		err = cmp.Or(g.call.Err(), error(syscall.EPIPE))
+		err = cmp.Or(g.failure(), error(syscall.EPIPE))
 	}
 	return n, err
 }
 
+// failure returns why the call has failed, or nil.
+func (g *guestConn) failure() error {
+	err := g.call.Err()
+	if fault.ClassOf(err) == fault.Unknown { // the guest has reset the connection, or the way to it is lost
+		return resetError{err}
+	}
+	return err
+}
+
+// resetError is an error that also matches syscall.ECONNRESET, which does not survive the way from the node.
+type resetError struct{ error }
+
+func (e resetError) Unwrap() []error { return []error{e.error, syscall.ECONNRESET} }
+
 // CloseWrite ends the guest's input.
-func (g *guestConn) CloseWrite() error { return g.out.Close() }
+func (g *guestConn) CloseWrite() error {
+	g.finished.Store(true)
+	return g.out.Close()
+}
+
+// SetLinger with 0 makes Close reset the connection. Any other value restores the default.
+func (g *guestConn) SetLinger(seconds int) error {
+	g.resets.Store(seconds == 0)
+	return g.checkOpen()
+}
 
 // Close does not wait for the guest. As with TCP, data that was written is still delivered.
 func (g *guestConn) Close() error {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"fermata/internal/tcpend"
 	"fermata/protocol/api"
 	"fermata/protocol/attach"
 	"fermata/protocol/client"
@@ -46,7 +47,7 @@ func (r *relay) Attach(stream attach.Stream) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(r.life, func() { cancel(context.Cause(r.life)) })()
-	return attach.Serve(ctx, stream, guest)
+	return attach.Serve(ctx, stream, tcpend.New(guest))
 }
 
 func newRelay(t *testing.T) (*relay, *client.Client) {

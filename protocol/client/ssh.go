@@ -3,7 +3,9 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"syscall"
 
 	"golang.org/x/crypto/ssh"
 
@@ -28,6 +30,8 @@ func (c *Client) SSH(ctx context.Context, cluster, guest, user string) (*ssh.Cli
 		err = ctx.Err()
 	case err == nil:
 		return login, nil
+	case errors.Is(conn.failure(), syscall.ECONNRESET): // as an sshd does that has too many logins under way
+		err = fault.Wrap(fault.Unavailable, conn.failure(), "")
 	default:
 		// Until cloud-init has run, the guest's keys are wrong, too.
 		err = cmp.Or(conn.call.Err(), fault.New(fault.Unavailable, "%w", err))
