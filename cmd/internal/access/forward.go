@@ -1,18 +1,28 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
+	"golang.org/x/time/rate"
+
+	"fermata/internal/tcpend"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
+
+// acceptPause follows an error of accept, such as a lack of descriptors. Clients wait in the backlog meanwhile.
+const acceptPause = 100 * time.Millisecond
 
 // Forward connects a port of this machine to a port of a guest.
 type Forward struct {
@@ -55,7 +65,7 @@ func (f Forward) Listen() (*net.TCPListener, error) {
 }
 
 // Serve forwards the connections of l to the guest until ctx ends, and closes l. It resets a connection that fails,
-// and reports why. failed may be called concurrently.
+// and reports why. It also reports, and outlasts, errors of accept. failed may be called concurrently.
 func (f Forward) Serve(
 	ctx context.Context, op api.OperatorClient, g Guest, l *net.TCPListener, failed func(error),
 ) error {
@@ -64,38 +74,63 @@ func (f Forward) Serve(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = l.Close() })
+	seldom := rate.Sometimes{Interval: time.Minute}
 	for {
-		client, err := l.AcceptTCP()
-		if err != nil {
-			if ctx.Err() != nil {
-				return nil
-			}
+		accepted, err := l.AcceptTCP()
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, net.ErrClosed):
 			return err
+		default:
+			seldom.Do(func() { failed(fmt.Errorf("new connections have to wait: %w", err)) })
+			_ = wait.For(ctx, acceptPause) // the next accept fails if ctx has ended
+			continue
 		}
+		client := tcpend.New(accepted) // so that the client never takes a part for the whole
 		conns.Go(func() {
 			defer func() { _ = client.Close() }()
 			defer context.AfterFunc(ctx, func() { _ = client.Close() })()
-			if err := f.carry(ctx, op, g, client); err != nil && ctx.Err() == nil {
-				_ = client.SetLinger(0) // so that the client does not take a part for the whole
-				if _, clientLeft := errors.AsType[*net.OpError](err); !clientLeft {
-					failed(err)
-				}
+			err := f.carry(ctx, op, g, client)
+			if _, clientLeft := errors.AsType[*net.OpError](err); err != nil && !clientLeft && ctx.Err() == nil {
+				failed(err)
 			}
 		})
 	}
 }
 
-func (f Forward) carry(ctx context.Context, op api.OperatorClient, g Guest, client *net.TCPConn) error {
+// carry copies both ways. If one side breaks, the other gets what had arrived from it, and then a reset.
+func (f Forward) carry(ctx context.Context, op api.OperatorClient, g Guest, client *tcpend.Conn) error {
 	guest, err := Dial(ctx, op, g, f.Port)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = guest.Close() }()
-	if err := Pipe(guest, client, client); err != nil {
-		return err
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	end := func() { _, _ = guest.Close(), client.Close() }
+	defer end()
+	sent := make(chan error, 1)
+	sending.Go(func() {
+		err := sendInput(guest, client)
+		if err != nil {
+			time.AfterFunc(tcpend.Grace, end) // the client may read nothing until its own write returns
+		}
+		sent <- err
+	})
+	if err = receiveOutput(client, guest); err == nil {
+		_ = client.CloseWrite() // if the client has gone, sendInput notices
+		if err = guest.Wait(); err == nil {
+			return nil
+		}
+		err = cmp.Or(guest.Err(), err)
 	}
-	if err := client.CloseWrite(); err != nil {
-		return err
+	defer time.AfterFunc(tcpend.Grace, end).Stop()
+	if _, clientLeft := errors.AsType[*net.OpError](err); !clientLeft {
+		client.Flush(ctx)
+	} else if <-sent != nil { // the end of the call says that the guest has got the client's last words
+		_, _ = io.Copy(io.Discard, guest)
+		_ = guest.Wait()
 	}
-	return guest.Wait()
+	return err
 }

@@ -2,6 +2,8 @@ package access
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 
 	"fermata/protocol/api"
@@ -14,14 +16,32 @@ func Dial(ctx context.Context, op api.OperatorClient, g Guest, port uint16) (*at
 }
 
 // Pipe copies in to the guest and the guest's output to out, until that output ends. It goes on reading in until that
-// ends or the connection is closed.
+// ends or the connection is closed. If in fails, the guest reads a reset.
 func Pipe(guest *attach.Conn, in io.Reader, out io.Writer) error {
-	// The structs hide the methods with which Copy would bypass the large buffers.
-	go func() {
-		// Errors of the call reach the reader below.
-		_, _ = io.CopyBuffer(guest, struct{ io.Reader }{in}, make([]byte, attach.MaxDataBytes))
-		_ = guest.CloseWrite()
-	}()
+	go func() { _ = sendInput(guest, in) }() // its errors reach the reader of guest, too
+	return receiveOutput(out, guest)
+}
+
+// sendInput copies in to the guest, and passes on how in has ended. After an error, the call ends by itself.
+func sendInput(guest *attach.Conn, in io.Reader) error {
+	for buf := make([]byte, attach.MaxDataBytes); ; {
+		n, err := in.Read(buf)
+		if _, err := guest.Write(buf[:n]); err != nil {
+			return err
+		}
+		if errors.Is(err, io.EOF) {
+			return guest.CloseWrite()
+		}
+		if err != nil {
+			err = fmt.Errorf("read input: %w", err)
+			guest.Abort(err)
+			return err
+		}
+	}
+}
+
+func receiveOutput(out io.Writer, guest *attach.Conn) error {
+	// The struct hides the method with which Copy would bypass the large buffer.
 	_, err := io.CopyBuffer(struct{ io.Writer }{out}, guest, make([]byte, attach.MaxDataBytes))
 	return err
 }
