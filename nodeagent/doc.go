@@ -36,6 +36,7 @@
 //	observe     turns the agent's work into metrics and spans
 //	account     looks up users
 //	cgroup      moves processes into control groups
+//	gatewayctl  (internal) carries resets and counts between gateways and the agent
 //	helperproc  (internal) starts the five processes below
 //
 // Five packages run as processes of their own, and contain the agent's client:
