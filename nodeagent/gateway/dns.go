@@ -1,31 +1,27 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"net"
 	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
-	"golang.org/x/net/dns/dnsmessage"
+	"github.com/miekg/dns"
+	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
-
-	"fermata/protocol/subnet"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
 )
 
 const (
 	dnsPort = 53
 	dnsTTL  = 60 // seconds
-	// maxQuery is the size of a message over UDP (RFC 1035, section 4.2.1), which maxAnswers fit into.
-	maxQuery   = 512
-	maxAnswers = 12
-	// maxLookups bounds the questions that guests can have open at the node's resolver.
-	maxLookups   = 32
-	lookupBudget = 4 * time.Second // resolvers in guests wait for 5
+	// maxDNSDatagram fits into the smallest MTU of IPv6, 1280 bytes, with its headers. So it needs no fragments.
+	maxDNSDatagram = 1232
+	// dnsIdle is how long a connection may wait for a question or for its reader (RFC 7766, section 6.2.3).
+	dnsIdle = 10 * time.Second
 )
 
 func (g *Gateway) startDNS(ctx context.Context) error {
@@ -35,109 +31,131 @@ func (g *Gateway) startDNS(ctx context.Context) error {
 		return err
 	}
 	g.closeWith(ctx, socket)
+	listener, err := g.listenDNS(own)
+	if err != nil {
+		return err
+	}
+	g.closeWith(ctx, listener)
 	g.spawn(func() { g.serveDNS(ctx, socket) })
+	g.spawn(func() { g.accept(ctx, listener, g.serveDNSStream) })
 	return nil
 }
 
+// listenDNS returns a listener whose connections, unlike others, give up on a guest that takes no answers.
+func (g *Gateway) listenDNS(own tcpip.FullAddress) (net.Listener, error) {
+	const backlog = 8 * maxDNSStreams
+	var events waiter.Queue
+	endpoint, failure := g.stack.NewEndpoint(tcp.ProtocolNumber, ipv4.ProtocolNumber, &events)
+	if failure != nil {
+		return nil, asError(failure)
+	}
+	limit := tcpip.TCPUserTimeoutOption(dnsIdle)
+	err := errors.Join(
+		asError(endpoint.SetSockOpt(&limit)), asError(endpoint.Bind(own)), asError(endpoint.Listen(backlog)))
+	if err != nil {
+		endpoint.Close()
+		return nil, err
+	}
+	return gonet.NewTCPListener(g.stack, &events, endpoint), nil
+}
+
 func (g *Gateway) serveDNS(ctx context.Context, socket net.PacketConn) {
-	lookups, buf := make(slots, maxLookups), make([]byte, maxQuery)
 	for ctx.Err() == nil {
+		buf, query := make([]byte, maxDNSDatagram), new(dns.Msg)
 		n, from, err := socket.ReadFrom(buf)
-		if err != nil {
+		if err != nil || query.Unpack(buf[:n]) != nil || query.Response {
 			continue
 		}
-		var parser dnsmessage.Parser
-		query, err := parser.Start(bytes.Clone(buf[:n]))
-		if err != nil || query.Response || query.OpCode != 0 {
-			continue
+		room := dns.MinMsgSize
+		if options := query.IsEdns0(); options != nil {
+			room = min(int(options.UDPSize()), maxDNSDatagram)
 		}
-		q, err := parser.Question()
-		if err != nil {
-			continue
-		}
-		reply := func(code dnsmessage.RCode, answers []dnsmessage.ResourceBody) {
-			if packed, err := dnsReply(query, q, code, answers); err == nil {
-				_, _ = socket.WriteTo(packed, from) // the guest asks again
-			}
-		}
-		switch answers, code, ours := g.lookUpGuest(q); {
-		case ours:
-			reply(code, answers)
-		case !g.cfg.Network.NAT: // a guest with several cards then asks its next server
-			reply(dnsmessage.RCodeRefused, nil)
-		case lookups.take():
+		send := func(a answer) { _, _ = socket.WriteTo(a.pack(query, room), from) } // the guest asks again
+		card := from.(*net.UDPAddr).AddrPort().Addr().Unmap()
+		q := g.quotas[card] // receiveIP admits only cards
+		if a, known := g.answerAtOnce(card, query); known {
+			send(a)
+		} else if q.take(q.lookups, &q.refusals.DNSLimit) {
 			g.spawn(func() {
-				defer lookups.free()
-				reply(g.lookUpOutside(ctx, q))
+				defer q.lookups.free()
+				send(g.resolver.lookUp(ctx, query))
 			})
 		}
 	}
 }
 
-func dnsReply(
-	query dnsmessage.Header, q dnsmessage.Question, code dnsmessage.RCode, answers []dnsmessage.ResourceBody,
-) ([]byte, error) {
-	m := dnsmessage.Message{Questions: []dnsmessage.Question{q}, Header: dnsmessage.Header{
-		ID: query.ID, Response: true, RecursionDesired: query.RecursionDesired, RecursionAvailable: true, RCode: code,
-	}}
-	for _, body := range answers[:min(len(answers), maxAnswers)] {
-		about := dnsmessage.ResourceHeader{Name: q.Name, Class: dnsmessage.ClassINET, TTL: dnsTTL}
-		m.Answers = append(m.Answers, dnsmessage.Resource{Header: about, Body: body})
+// serveDNSStream answers the questions on a TCP connection, one after the other.
+func (g *Gateway) serveDNSStream(ctx context.Context, guest stream) {
+	from, connected := guest.RemoteAddr().(*net.TCPAddr)
+	if !connected {
+		return
 	}
-	return m.Pack()
+	card := from.AddrPort().Addr().Unmap()
+	q := g.quotas[card]
+	if !q.take(q.dnsStreams, &q.refusals.DNSLimit) {
+		return
+	}
+	defer q.dnsStreams.free()
+	for conn := (&dns.Conn{Conn: guest}); guest.SetDeadline(time.Now().Add(dnsIdle+lookupBudget)) == nil; {
+		query, err := conn.ReadMsg()
+		if err != nil || query.Response {
+			return
+		}
+		a, known := g.answerAtOnce(card, query)
+		if !known {
+			a = g.resolver.lookUp(ctx, query)
+		}
+		if _, err := conn.Write(a.pack(query, dns.MaxMsgSize)); err != nil {
+			return
+		}
+	}
 }
 
-// lookUpGuest answers a question about a name or an address of the network. ours is false for all others.
-func (g *Gateway) lookUpGuest(q dnsmessage.Question) (_ []dnsmessage.ResourceBody, _ dnsmessage.RCode, ours bool) {
-	name := strings.ToLower(strings.TrimSuffix(q.Name.String(), "."))
-	var answer dnsmessage.ResourceBody
-	if reversed, is := strings.CutSuffix(name, ".in-addr.arpa"); is {
-		parts := strings.Split(reversed, ".")
-		slices.Reverse(parts)
-		address, _ := netip.ParseAddr(strings.Join(parts, ".")) // an invalid one is not in the table
-		h, known := g.byAddress[address]
-		if !known {
-			return nil, dnsmessage.RCodeNameError, true
-		}
-		if full, err := dnsmessage.NewName(h.Guest + "." + subnet.Domain + "."); err == nil && q.Type == dnsmessage.TypePTR {
-			answer = &dnsmessage.PTRResource{PTR: full}
-		}
-	} else {
-		guest, inDomain := strings.CutSuffix(name, "."+subnet.Domain)
-		address, known := g.cfg.Network.AddressOf(guest)
-		if !known {
-			return nil, dnsmessage.RCodeNameError, inDomain || !strings.Contains(name, ".")
-		}
-		if q.Type == dnsmessage.TypeA {
-			answer = &dnsmessage.AResource{A: address.As4()}
-		}
+// answerAtOnce answers a query from a card, unless that takes the node's resolver.
+func (g *Gateway) answerAtOnce(card netip.Addr, query *dns.Msg) (_ answer, known bool) {
+	options := query.IsEdns0()
+	switch {
+	case query.Opcode != dns.OpcodeQuery: // such as an update, which a server might accept from the node's address
+		return answer{code: dns.RcodeRefused}, true
+	case len(query.Question) != 1:
+		return answer{code: dns.RcodeFormatError}, true
+	case options != nil && options.Version() != 0: // RFC 6891, section 6.1.3
+		return answer{code: dns.RcodeBadVers}, true
+	case !asksForRecords(query.Question[0]):
+		return answer{code: dns.RcodeRefused}, true
 	}
-	if answer == nil {
-		return nil, dnsmessage.RCodeSuccess, true
-	}
-	return []dnsmessage.ResourceBody{answer}, dnsmessage.RCodeSuccess, true
+	return g.lookUpGuest(g.byAddress[card].Guest, query.Question[0])
 }
 
-// lookUpOutside asks the node's resolver, but only for IPv4 addresses.
-func (g *Gateway) lookUpOutside(
-	ctx context.Context, q dnsmessage.Question,
-) (_ dnsmessage.RCode, answers []dnsmessage.ResourceBody) {
-	if q.Type != dnsmessage.TypeA {
-		return dnsmessage.RCodeSuccess, nil
+// asksForRecords is false for zone transfers, key exchanges and the other types from 128 on that are no data (RFC 6895,
+// section 3.1), and for questions about the server itself.
+func asksForRecords(q dns.Question) bool {
+	return q.Qclass == dns.ClassINET && (q.Qtype < 128 || q.Qtype >= dns.TypeANY)
+}
+
+// answer is a reply without what it repeats of its query.
+type answer struct {
+	code                      int
+	records, authority, extra []dns.RR
+	authentic                 bool // the node's name server has validated it
+}
+
+func recordHeader(name string, kind uint16) dns.RR_Header {
+	return dns.RR_Header{Name: name, Rrtype: kind, Class: dns.ClassINET, Ttl: dnsTTL}
+}
+
+// pack returns the reply to a query. If it needs more than room bytes, it is cut, and says so.
+func (a answer) pack(query *dns.Msg, room int) []byte {
+	reply := new(dns.Msg).SetRcode(query, a.code)
+	reply.RecursionAvailable, reply.AuthenticatedData = true, a.authentic
+	reply.Answer, reply.Ns, reply.Extra = a.records, a.authority, a.extra
+	if options := query.IsEdns0(); options != nil {
+		reply.SetEdns0(maxDNSDatagram, options.Do())
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupBudget)
-	defer cancel()
-	addresses, err := g.cfg.Resolve(ctx, q.Name.String())
-	if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
-		return dnsmessage.RCodeNameError, nil
-	}
+	reply.Truncate(room)
+	packed, err := reply.Pack()
 	if err != nil {
-		return dnsmessage.RCodeServerFailure, nil
+		packed, _ = new(dns.Msg).SetRcode(query, dns.RcodeServerFailure).Pack() // the question was unpacked before
 	}
-	for _, a := range addresses {
-		if a = a.Unmap(); a.Is4() {
-			answers = append(answers, &dnsmessage.AResource{A: a.As4()})
-		}
-	}
-	return dnsmessage.RCodeSuccess, answers
+	return packed
 }

@@ -51,7 +51,7 @@ func Allowed(rules []Rule, to netip.AddrPort, remote func(netip.Addr) bool) bool
 
 // isRemote asks the routing table, which also knows addresses that the node has got a moment ago, and whole ranges
 // that are local (ip-route(8)). In doubt it says no.
-func isRemote(a netip.Addr) bool {
+func isRemote(a netip.Addr) (bool, error) {
 	routes, err := netlink.RouteGet(a.AsSlice())
-	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_UNICAST
+	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_UNICAST, err
 }

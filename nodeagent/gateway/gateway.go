@@ -12,8 +12,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/netip"
+	"strconv"
 	"sync"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -35,14 +37,16 @@ const (
 
 // Config configures a Gateway.
 type Config struct {
-	Network subnet.Network // required
-	Allow   []Rule         // where NAT may lead
+	Network subnet.Network   // required
+	Others  []subnet.Network // of the cluster; a guest gets the names of those on which it has a card
+	Allow   []Rule           // where NAT may lead
 
 	Wire     io.ReadWriteCloser // required: to the switch, one frame for each call
 	Control  net.Listener       // required: for Dial
 	Forwards []net.Listener     // one for each of Network.Forwards
 
-	// Resolve looks up a name outside the cluster. Default: the node's resolver.
+	// Resolve looks up a name outside the cluster, which then has only IPv4 addresses. Default: the node's hosts file
+	// and name servers, for all types of records.
 	Resolve func(ctx context.Context, name string) ([]netip.Addr, error)
 }
 
@@ -53,8 +57,10 @@ type Gateway struct {
 	forwarder netip.Addr
 	byMAC     map[[6]byte]subnet.Host
 	byAddress map[netip.Addr]subnet.Host
-	flows     map[netip.Addr]slots // connections through NAT, for each card
+	quotas    map[netip.Addr]*quota
+	resolver  resolver
 
+	clock tcpip.Clock // of the stack; nil: real time
 	stack *stack.Stack
 	link  *link
 
@@ -82,17 +88,16 @@ func New(cfg Config) (*Gateway, error) {
 	if !cfg.Network.Prefix.Addr().Is4() || len(cfg.Forwards) != len(cfg.Network.Forwards) {
 		return nil, errors.New("gateway: want an IPv4 subnet, and a listener for each forwarded port")
 	}
-	if cfg.Resolve == nil {
-		cfg.Resolve = func(ctx context.Context, name string) ([]netip.Addr, error) {
-			return net.DefaultResolver.LookupNetIP(ctx, "ip4", name)
-		}
-	}
 	g := &Gateway{
 		cfg: cfg, address: subnet.Gateway(cfg.Network.Prefix), forwarder: subnet.Forwarder(cfg.Network.Prefix),
-		byMAC: map[[6]byte]subnet.Host{}, byAddress: map[netip.Addr]subnet.Host{}, flows: map[netip.Addr]slots{},
+		byMAC: map[[6]byte]subnet.Host{}, byAddress: map[netip.Addr]subnet.Host{}, quotas: map[netip.Addr]*quota{},
+		resolver: nodeResolver{hosts: "/etc/hosts", resolvConf: "/etc/resolv.conf", port: strconv.Itoa(dnsPort)},
+	}
+	if cfg.Resolve != nil {
+		g.resolver = addressResolver(cfg.Resolve)
 	}
 	for _, h := range cfg.Network.Hosts {
-		g.byMAC[h.MAC], g.byAddress[h.Address], g.flows[h.Address] = h, h, make(slots, maxFlows)
+		g.byMAC[h.MAC], g.byAddress[h.Address], g.quotas[h.Address] = h, h, newQuota()
 	}
 	return g, nil
 }
@@ -103,6 +108,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.stack = stack.New(stack.Options{
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocol, udp.NewProtocol},
+		Clock:              g.clock,
 	})
 	defer func() {
 		cancel()
@@ -151,10 +157,13 @@ func (g *Gateway) configure() error {
 	sack := tcpip.TCPSACKEnabled(true)
 	// RACK takes the pauses of a guest for losses. Fast retransmission is enough on a wire that keeps the order.
 	recovery := tcpip.TCPRecovery(0)
+	// A guest may be paused for any time, also with data on the way. If it has lost a connection, it says so.
+	retries := tcpip.TCPMaxRetriesOption(math.MaxUint32)
 	errs := []error{
 		asError(g.stack.CreateNIC(nicID, g.link)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &sack)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &recovery)),
+		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &retries)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber,
 			&tcpip.TCPSendBufferSizeRangeOption{Min: tcp.MinBufferSize, Default: window, Max: window})),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber,

@@ -2,23 +2,22 @@ package gateway
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
-	"sync"
 	"time"
 
-	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
-	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
-
+	"fermata/internal/tcpend"
+	"fermata/nodeagent/internal/gatewayctl"
 	"fermata/protocol/wait"
 )
 
 // On the control socket, the agent sends the guest's address (4 bytes) and port (2 bytes, little-endian). The gateway
 // answers with one of these bytes. After connected, the socket is the connection. A gateway may be older than its
-// agent, so this never changes.
+// agent, so this never changes. Package gatewayctl has the other requests.
 const (
 	connected byte = iota
 	refused
@@ -82,18 +81,22 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, serve func(context
 		case <-ctx.Done():
 			return
 		}
-		client, err := l.Accept()
+		conn, err := l.Accept()
 		if err != nil {
 			open.free()
 			_ = wait.For(ctx, acceptPause) // the loop looks at ctx
 			continue
+		}
+		client := conn.(stream)
+		if tcp, is := conn.(*net.TCPConn); is {
+			client = tcpend.New(tcp) // from here on, it is reset unless it ends well
 		}
 		end := func() { _ = client.Close() } // whoever wrote to it has seen the errors
 		started := g.spawn(func() {
 			defer open.free()
 			defer end()
 			defer context.AfterFunc(ctx, end)()
-			serve(ctx, client.(stream))
+			serve(ctx, client)
 		})
 		if !started {
 			end()
@@ -103,34 +106,45 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, serve func(context
 
 func (g *Gateway) serveDial(ctx context.Context, agent stream) {
 	request := make([]byte, requestBytes)
+	_, err := io.ReadFull(agent, request)
+	if errors.Is(err, io.EOF) {
+		_ = json.NewEncoder(agent).Encode(g.report()) // the agent may only have looked whether the gateway runs
+		return
+	}
+	framed := err == nil && string(request) == gatewayctl.Framed
+	if framed {
+		_, err = io.ReadFull(agent, request)
+	}
 	var to netip.AddrPort
-	if _, err := io.ReadFull(agent, request); err != nil || to.UnmarshalBinary(request) != nil {
-		return // the agent has only looked whether the gateway runs
+	if err != nil || to.UnmarshalBinary(request) != nil {
+		return
 	}
 	guest, outcome := g.connect(ctx, g.address, to)
 	_, _ = agent.Write([]byte{outcome}) // if the agent has gone, splice notices
+	if framed {
+		agent = gatewayctl.NewConn(agent)
+	}
 	if outcome == connected {
-		splice(ctx, guest, agent)
+		splice(ctx, guest, endOf(agent))
 	}
 }
 
 func (g *Gateway) forwardTo(to netip.AddrPort) func(context.Context, stream) {
 	return func(ctx context.Context, client stream) {
 		if guest, outcome := g.connect(ctx, g.forwarder, to); outcome == connected {
-			splice(ctx, guest, client)
+			splice(ctx, guest, endOf(client))
 		}
 	}
 }
 
-func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (stream, byte) {
+func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (end, byte) {
 	budget := DialBudget
 	if from == g.forwarder {
-		budget = time.Hour // the guest's answer may be held until a checkpoint; TCP gives up by itself
+		budget = outsidePatience // the guest's answer may be held until a checkpoint; TCP gives up by itself
 	}
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	guest, err := gonet.DialTCPWithBind(
-		ctx, g.stack, fullAddress(from, 0), fullAddress(to.Addr(), to.Port()), ipv4.ProtocolNumber)
+	guest, err := g.dialGuest(ctx, from, to)
 	switch {
 	case err == nil:
 		return guest, connected
@@ -139,20 +153,4 @@ func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPor
 	default:
 		return nil, refused
 	}
-}
-
-// splice copies both ways until both directions have ended or one has failed, and closes the streams.
-func splice(ctx context.Context, a, b stream) {
-	end := func() { _, _ = a.Close(), b.Close() } // there is nobody to tell
-	defer end()
-	defer context.AfterFunc(ctx, end)()
-	pass := func(to, from stream) {
-		if _, err := io.Copy(to, from); err != nil || to.CloseWrite() != nil {
-			end()
-		}
-	}
-	var back sync.WaitGroup
-	back.Go(func() { pass(a, b) })
-	pass(b, a)
-	back.Wait()
 }

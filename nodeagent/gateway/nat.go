@@ -8,18 +8,17 @@ import (
 	"sync"
 	"time"
 
-	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"fermata/internal/tcpend"
 )
 
 const (
-	// maxFlows bounds the TCP and UDP connections of one card through NAT, and natWindow each of their buffers.
-	// Together they limit what a card can make the gateway keep to 64 MiB.
-	maxFlows  = 256
+	// natWindow bounds each buffer of a TCP connection through NAT.
 	natWindow = 128 << 10
 	// maxOpening bounds the TCP connections of all guests that are not established yet.
 	maxOpening    = 1024
@@ -44,30 +43,43 @@ func (g *Gateway) startNAT(ctx context.Context) error {
 	return errors.Join(asError(g.stack.SetPromiscuousMode(nicID, true)), asError(g.stack.SetSpoofing(nicID, true)))
 }
 
-// admit returns the destination of a new connection, and the slots of which it has taken one; nil if it is refused.
-func (g *Gateway) admit(id stack.TransportEndpointID) (netip.AddrPort, slots) {
-	to, flows := netip.AddrPortFrom(fromStack(id.LocalAddress), id.LocalPort), g.flows[fromStack(id.RemoteAddress)]
+// admit returns the destination of a new connection, and the quota of its card; nil if it is refused.
+func (g *Gateway) admit(id stack.TransportEndpointID) (netip.AddrPort, *quota) {
+	to, q := netip.AddrPortFrom(fromStack(id.LocalAddress), id.LocalPort), g.quotas[fromStack(id.RemoteAddress)]
 	// The switch exempts the gateway's own address from the policy, so that must never lead outside.
-	if g.cfg.Network.Prefix.Contains(to.Addr()) || !Allowed(g.cfg.Allow, to, isRemote) || !flows.take() {
+	if g.cfg.Network.Prefix.Contains(to.Addr()) {
 		return to, nil
 	}
-	return to, flows
+	var err error
+	remote := func(a netip.Addr) (is bool) {
+		is, err = isRemote(a)
+		return is
+	}
+	if Allowed(g.cfg.Allow, to, remote) {
+		return to, q
+	}
+	if !q.countNoSocket(err) {
+		q.count(&q.refusals.NotAllowed)
+	}
+	return to, nil
 }
 
 // translateTCP accepts the guest's connection only when the destination has, so the guest sees a refusal as one.
 func (g *Gateway) translateTCP(ctx context.Context, r *tcp.ForwarderRequest) {
-	to, flows := g.admit(r.ID())
-	if flows == nil {
+	to, q := g.admit(r.ID())
+	if q == nil || !q.take(q.streams, &q.refusals.TCPLimit) {
 		r.Complete(true)
 		return
 	}
-	defer flows.free()
+	defer q.streams.free()
 	dialer := net.Dialer{Timeout: connectBudget}
-	far, err := dialer.DialTCP(ctx, "tcp4", netip.AddrPort{}, to)
+	conn, err := dialer.DialTCP(ctx, "tcp4", netip.AddrPort{}, to)
 	if err != nil {
+		q.countNoSocket(err)
 		r.Complete(true)
 		return
 	}
+	far := tcpend.New(conn)
 	var events waiter.Queue
 	abort := context.AfterFunc(ctx, g.stack.Close) // the handshake takes no context
 	endpoint, failure := r.CreateEndpoint(&events)
@@ -79,39 +91,42 @@ func (g *Gateway) translateTCP(ctx context.Context, r *tcp.ForwarderRequest) {
 	}
 	endpoint.SocketOptions().SetSendBufferSize(natWindow, true)
 	endpoint.SocketOptions().SetReceiveBufferSize(natWindow, true)
-	endpoint.SocketOptions().SetKeepAlive(true) // a guest that has rebooted closes nothing
-	idle := tcpip.KeepaliveIdleOption(udpIdle)
-	_ = endpoint.SetSockOpt(&idle) // TCP knows this option
-	splice(ctx, gonet.NewTCPConn(&events, endpoint), far)
+	splice(ctx, newGuestConn(&events, endpoint, false), far)
 }
 
 // translateUDP must not wait. If it returns false, the guest is told that the port is unreachable.
 func (g *Gateway) translateUDP(ctx context.Context, r *udp.ForwarderRequest) bool {
-	to, flows := g.admit(r.ID())
-	if flows == nil {
+	to, q := g.admit(r.ID())
+	if q == nil {
 		return false
 	}
 	far, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {
-		flows.free()
+		q.countNoSocket(err)
 		return false
 	}
 	var events waiter.Queue
 	endpoint, failure := r.CreateEndpoint(&events)
-	started := failure == nil && g.spawn(func() {
-		defer flows.free()
-		relay(ctx, gonet.NewUDPConn(&events, endpoint), far)
+	if failure != nil {
+		_ = far.Close() // nothing was sent
+		return false
+	}
+	near := gonet.NewUDPConn(&events, endpoint)
+	end := sync.OnceFunc(func() { _, _ = near.Close(), far.Close() }) // they buffer nothing
+	used, remove := q.addFlow(end)
+	started := g.spawn(func() {
+		defer remove()
+		relay(ctx, near, far, used, end)
 	})
 	if !started {
-		flows.free()
-		_ = far.Close() // nothing was sent
+		end()
 	}
 	return started
 }
 
-// relay passes datagrams both ways until one side fails or both are idle, and closes them.
-func relay(ctx context.Context, a, b net.Conn) {
-	end := func() { _, _ = a.Close(), b.Close() } // they buffer nothing
+// relay passes datagrams both ways, and calls used for each. It calls end, which closes a and b, when one side fails
+// or both are idle.
+func relay(ctx context.Context, a, b net.Conn, used, end func()) {
 	defer context.AfterFunc(ctx, end)()
 	idle := time.AfterFunc(udpIdle, end)
 	defer idle.Stop()
@@ -124,6 +139,7 @@ func relay(ctx context.Context, a, b net.Conn) {
 				return
 			}
 			idle.Reset(udpIdle)
+			used()
 			_, _ = to.Write(buf[:n]) // a datagram may get lost
 		}
 	}

@@ -38,6 +38,8 @@ type Settings struct {
 	Allow   []Rule         `json:"allow"`
 	UID     uint32         `json:"uid"` // 0: the agent's user
 	GID     uint32         `json:"gid"`
+
+	Others []subnet.Network `json:"others,omitempty"` // see Config
 }
 
 // Files are the sockets that the process of a gateway inherits; see Config.
@@ -103,7 +105,9 @@ func inherited() (*Gateway, error) {
 	if err := syscall.SetNonblock(wireFD, true); err != nil {
 		return nil, err
 	}
-	cfg := Config{Network: s.Network, Allow: s.Allow, Wire: os.NewFile(wireFD, "switch"), Control: control}
+	cfg := Config{
+		Network: s.Network, Others: s.Others, Allow: s.Allow, Wire: os.NewFile(wireFD, "switch"), Control: control,
+	}
 	for i := range s.Network.Forwards {
 		l, err := listenerAt(firstForwardFD + i)
 		if err != nil {

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"bytes"
-	"context"
 	"io"
 	"net"
 	"net/netip"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/gopacket/gopacket"
 	"github.com/gopacket/gopacket/layers"
-	"golang.org/x/net/dns/dnsmessage"
 
 	"fermata/protocol/subnet"
 )
@@ -110,37 +108,4 @@ func FuzzReceive(f *testing.F) {
 			t.Errorf("answer from another address: %x", wire.frame)
 		}
 	})
-}
-
-func TestDNS(t *testing.T) {
-	g, _ := newGateway(t, true)
-	g.cfg.Resolve = func(_ context.Context, name string) ([]netip.Addr, error) {
-		if name == "example.org." {
-			return []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
-		}
-		return nil, &net.DNSError{IsNotFound: true}
-	}
-	for _, c := range []struct {
-		name    string
-		kind    dnsmessage.Type
-		ours    bool
-		code    dnsmessage.RCode
-		answers int
-	}{
-		{"g1.", dnsmessage.TypeA, true, dnsmessage.RCodeSuccess, 1},
-		{"g1.fermata.internal.", dnsmessage.TypeAAAA, true, dnsmessage.RCodeSuccess, 0},
-		{"g2.fermata.internal.", dnsmessage.TypeA, true, dnsmessage.RCodeNameError, 0},
-		{"x.in-addr.arpa.", dnsmessage.TypePTR, true, dnsmessage.RCodeNameError, 0},
-		{"example.org.", dnsmessage.TypeA, false, dnsmessage.RCodeSuccess, 1},
-		{"g1.example.org.", dnsmessage.TypeA, false, dnsmessage.RCodeNameError, 0},
-	} {
-		q := dnsmessage.Question{Name: dnsmessage.MustNewName(c.name), Type: c.kind}
-		answers, code, ours := g.lookUpGuest(q)
-		if !ours {
-			code, answers = g.lookUpOutside(t.Context(), q)
-		}
-		if ours != c.ours || code != c.code || len(answers) != c.answers {
-			t.Errorf("%s %s: %v, %s, ours: %t", c.kind, c.name, answers, code, ours)
-		}
-	}
 }

@@ -1,0 +1,131 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net/netip"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
+
+	"fermata/internal/tcpend"
+	"fermata/protocol/wait"
+)
+
+// A guest that reboots closes nothing, but it answers the next segment with a reset (RFC 9293, section 3.5.2). So the
+// gateway probes idle connections. Silence proves nothing: the guest may be paused, or its answers held.
+const (
+	loginProbe   = 5 * time.Second
+	outsideProbe = time.Minute
+	// outsidePatience is how long a guest may be silent on an idle connection that leads outside, or on a closed one.
+	outsidePatience = time.Hour
+)
+
+// guestConn is the end of a TCP connection that leads to a guest.
+//
+// Concurrency: one goroutine may read while another writes. Any may call Close.
+type guestConn struct {
+	*gonet.TCPConn
+	endpoint tcpip.Endpoint
+
+	readEnded, writeEnded, closed atomic.Bool
+}
+
+// newGuestConn takes over an endpoint that has been connected. A login waits for a silent guest for ever.
+func newGuestConn(events *waiter.Queue, endpoint tcpip.Endpoint, login bool) *guestConn {
+	pause, probes := outsideProbe, int(outsidePatience/outsideProbe)
+	if login {
+		pause, probes = loginProbe, math.MaxInt
+	}
+	idle, interval := tcpip.KeepaliveIdleOption(pause), tcpip.KeepaliveIntervalOption(pause)
+	// TCP knows these options.
+	_, _ = endpoint.SetSockOpt(&idle), endpoint.SetSockOpt(&interval)
+	_ = endpoint.SetSockOptInt(tcpip.KeepaliveCountOption, probes)
+	endpoint.SocketOptions().SetKeepAlive(true)
+	return &guestConn{TCPConn: gonet.NewTCPConn(events, endpoint), endpoint: endpoint}
+}
+
+// dialGuest connects from one of the gateway's addresses. The stack's own dialler hides the endpoint.
+func (g *Gateway) dialGuest(ctx context.Context, from netip.Addr, to netip.AddrPort) (*guestConn, error) {
+	var events waiter.Queue
+	endpoint, failure := g.stack.NewEndpoint(tcp.ProtocolNumber, ipv4.ProtocolNumber, &events)
+	if failure != nil {
+		return nil, asError(failure)
+	}
+	entry, answered := waiter.NewChannelEntry(waiter.WritableEvents)
+	events.EventRegister(&entry)
+	defer events.EventUnregister(&entry)
+	if failure = endpoint.Bind(fullAddress(from, 0)); failure == nil {
+		failure = endpoint.Connect(fullAddress(to.Addr(), to.Port()))
+	}
+	if _, started := failure.(*tcpip.ErrConnectStarted); started {
+		select {
+		case <-answered:
+			failure = endpoint.LastError()
+		case <-ctx.Done():
+			endpoint.Close()
+			return nil, ctx.Err()
+		}
+	}
+	switch failure.(type) {
+	case nil, *tcpip.ErrConnectionReset, *tcpip.ErrAborted: // the guest may have accepted, spoken and gone already
+		return newGuestConn(&events, endpoint, from == g.address), nil
+	default:
+		endpoint.Close()
+		return nil, asError(failure)
+	}
+}
+
+func (c *guestConn) state() tcp.EndpointState { return tcp.EndpointState(c.endpoint.State()) }
+
+func (c *guestConn) Read(p []byte) (int, error) {
+	n, err := c.TCPConn.Read(p)
+	if errors.Is(err, io.EOF) {
+		// The stack reports an error once, and a write may have got it. Close discards what is unread.
+		if c.state() == tcp.StateError || c.closed.Load() {
+			return n, syscall.ECONNRESET
+		}
+		c.readEnded.Store(true)
+	}
+	return n, err
+}
+
+func (c *guestConn) CloseWrite() error {
+	c.writeEnded.Store(true)
+	return c.TCPConn.CloseWrite()
+}
+
+// Flush implements end. Nothing may be written afterwards.
+func (c *guestConn) Flush(ctx context.Context) {
+	// The stack does not tell how much is unacknowledged. But a buffer of one byte has room only when it is empty.
+	c.endpoint.SocketOptions().SetSendBufferSize(1, true)
+	_ = wait.Until(ctx, tcpend.FlushPause, func() (bool, error) { // fails only if ctx ends
+		switch c.state() {
+		case tcp.StateFinWait2, tcp.StateTimeWait, tcp.StateClose, tcp.StateError:
+			return true, nil
+		default:
+			return !c.writeEnded.Load() && c.endpoint.Readiness(waiter.WritableEvents)&waiter.WritableEvents != 0, nil
+		}
+	})
+}
+
+func (c *guestConn) Close() error {
+	switch {
+	case c.closed.Swap(true):
+		return nil
+	case c.readEnded.Load() && c.writeEnded.Load():
+		limit := tcpip.TCPUserTimeoutOption(outsidePatience) // the stack delivers the rest, and nobody else ends that
+		_ = c.endpoint.SetSockOpt(&limit)                    // TCP knows this option
+	default:
+		c.endpoint.Abort()
+	}
+	return c.TCPConn.Close()
+}
