@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"syscall"
 
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/seed"
@@ -101,7 +102,7 @@ func keysOf(g *guest.Guest) ([]byte, error) {
 func (a *Agent) attachPort(
 	ctx context.Context, g *guest.Guest, port uint16, stream attach.Stream, first *api.AttachReply,
 ) error {
-	conn, err := a.wire.DialGuest(ctx, g.Cluster, g.Spec.GetName(), port)
+	conn, err := a.wire.ConnectGuest(ctx, g.Cluster, g.Spec.GetName(), port)
 	if err != nil {
 		return err
 	}
@@ -109,7 +110,10 @@ func (a *Agent) attachPort(
 	if err := stream.Send(first); err != nil {
 		return err
 	}
-	return attach.Serve(ctx, stream, conn)
+	if err = attach.Serve(ctx, stream, conn); errors.Is(err, syscall.ECONNRESET) {
+		return fault.WithHint(err, "if the guest has rebooted, see fermata cluster console "+g.Cluster+" "+g.Spec.GetName())
+	}
+	return err
 }
 
 // attachConsole takes the output from the console's log. So a slow caller loses none of it, and never stalls the guest.

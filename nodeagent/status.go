@@ -49,6 +49,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		for _, g := range c.Guests() {
 			s := a.statusOf(g)
 			s.Nics = cardStatus(c.Record(), g, stats.Ports)
+			for _, card := range s.Nics {
+				card.Refusals = a.wire.Refusals(c.Name, card.Address)
+			}
 			if err := g.Hooks.Problem(); err != nil {
 				s.Reason = strings.TrimPrefix(s.Reason+"; "+text.OneLine(err), "; ")
 			}

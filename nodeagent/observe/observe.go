@@ -20,7 +20,7 @@ type Observer struct {
 	roundSteps, cutSteps, restores *prometheus.HistogramVec
 	pauses                         prometheus.Histogram
 	failures, faults               *prometheus.CounterVec
-	frames, drops                  *prometheus.CounterVec
+	frames, drops, refusals        *prometheus.CounterVec
 	lazyBytes, faultWait           prometheus.Counter
 	guests, missing, tier          *prometheus.GaugeVec
 	held, isolated, leaseEnd       prometheus.Gauge
@@ -45,6 +45,7 @@ func New(to prometheus.Registerer) (*Observer, error) {
 			"Page faults served: writes to memory that was not stored yet (write), and lazy memory (missing).", "kind"),
 		frames:    r.counters("frames_total", "Frames of guests and uplinks, by what the switch did.", "event"),
 		drops:     r.counters("frames_dropped_total", "Frames that the switch has dropped.", "reason"),
+		refusals:  r.counters("gateway_refusals_total", "What gateways have refused their guests.", "reason"),
 		lazyBytes: r.counters("lazy_memory_loaded_bytes_total", "Memory loaded while its guest ran.").WithLabelValues(),
 		faultWait: r.counters("write_fault_wait_seconds_total", "Time that guests have lost to write faults.").
 			WithLabelValues(),

@@ -67,6 +67,9 @@ func (o *Observer) Reported(node *api.NodeInfo) {
 			for reason, n := range card.GetDrops() {
 				t.add(of(card.GetName(), o.drops.WithLabelValues(reason)), n)
 			}
+			for reason, n := range card.GetRefusals() {
+				t.add(of(card.GetName(), o.refusals.WithLabelValues(reason)), n)
+			}
 		}
 	}
 	for _, u := range node.GetUplinks() {

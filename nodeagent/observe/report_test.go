@@ -13,7 +13,9 @@ import (
 func reportOf(cluster string, n uint64) *api.NodeInfo {
 	return &api.NodeInfo{Guests: []*api.GuestStatus{{
 		Cluster: cluster, Name: "g", Memory: &api.MemoryArrival{Faults: n},
-		Nics: []*api.NICStatus{{Name: "eth0", FramesSent: n, Drops: map[string]uint64{"stalled": n}}},
+		Nics: []*api.NICStatus{{
+			Name: "eth0", FramesSent: n, Drops: map[string]uint64{"stalled": n}, Refusals: map[string]uint64{"tcp-limit": n},
+		}},
 	}}}
 }
 
@@ -35,6 +37,7 @@ func TestReported_CountersOnlyGrow(t *testing.T) {
 		o.Reported(c.node)
 		for _, sum := range []prometheus.Counter{
 			o.frames.WithLabelValues("sent"), o.drops.WithLabelValues("stalled"), o.faults.WithLabelValues("missing"),
+			o.refusals.WithLabelValues("tcp-limit"),
 		} {
 			if got := testutil.ToFloat64(sum); got != c.want {
 				t.Errorf("%s: %s is %v, want %v", c.what, sum.Desc(), got, c.want)

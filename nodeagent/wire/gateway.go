@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -97,6 +96,7 @@ func (w *Wire) StartGateways(ctx context.Context, c *guest.Cluster) error {
 }
 
 // KeepGateways replaces gateways that have died, have lost their data plane or have outdated settings, until ctx ends.
+// It also collects their counts for Refusals.
 func (w *Wire) KeepGateways(ctx context.Context) {
 	logged := map[string]string{}                           // the latest problem of each cluster
 	_ = wait.Until(ctx, gatewayLook, func() (bool, error) { // fails only if ctx ends
@@ -109,6 +109,7 @@ func (w *Wire) KeepGateways(ctx context.Context) {
 				w.Host.Log.Error("cannot start a gateway, retrying", "cluster", c.Name, "error", err)
 			}
 		}
+		w.collectRefusals(ctx)
 		return false, nil
 	})
 }
@@ -215,7 +216,11 @@ func (w *Wire) startGateway(ctx context.Context, rec journal.Cluster, n subnet.N
 	if files.Control, err = w.listenForAgent(rec, n); err != nil {
 		return err
 	}
-	return gateway.Start(rec.Name+"/"+n.Name, w.gatewaySettings(n), files)
+	// The other networks follow from the epoch. In the name of the control socket, they would make an agent replace
+	// the gateways of an older one.
+	settings, own := w.gatewaySettings(n), func(o subnet.Network) bool { return o.Name == n.Name }
+	settings.Others = slices.DeleteFunc(slices.Clone(rec.Gateways), own)
+	return gateway.Start(rec.Name+"/"+n.Name, settings, files)
 }
 
 func (w *Wire) listenForAgent(rec journal.Cluster, n subnet.Network) (f *os.File, err error) {
@@ -263,47 +268,4 @@ func CardAddress(rec journal.Cluster, card *api.NICSpec) string {
 		}
 	}
 	return ""
-}
-
-// DialGuest opens a TCP connection to a port of a guest of this node, on its first card that has a gateway. ctx
-// bounds only the opening. The connection survives checkpoints, and ends with the cluster's incarnation.
-//
-// On error: class unavailable says that a later attempt may succeed. It wraps gateway.ErrRefused or
-// gateway.ErrUnanswered if the guest is the reason.
-func (w *Wire) DialGuest(ctx context.Context, cluster, name string, port uint16) (*net.UnixConn, error) {
-	g, err := w.Host.Find(cluster, name)
-	if err != nil {
-		return nil, err
-	}
-	rec := w.Host.Cluster(cluster).Record()
-	for _, card := range g.Spec.GetNics() {
-		for _, n := range rec.Gateways {
-			if address, known := n.AddressOf(name); known && n.Name == card.GetNetwork() {
-				return w.dialThrough(ctx, rec, n, name, netip.AddrPortFrom(address, port))
-			}
-		}
-	}
-	return nil, fault.WithHint(
-		fault.New(fault.Invalid, "guest %s of cluster %s is on no network with a gateway", name, cluster),
-		"give one of its networks `gateway: true`, and start the cluster anew")
-}
-
-func (w *Wire) dialThrough(
-	ctx context.Context, rec journal.Cluster, n subnet.Network, name string, to netip.AddrPort,
-) (*net.UnixConn, error) {
-	control, err := w.dialGateway(rec, n)
-	if err != nil {
-		return nil, fault.Wrap(fault.Unavailable, err, "the gateway of network %s on node %s is down", n.Name, w.Host.Node)
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
-	defer cancel()
-	if err = gateway.Dial(ctx, control, to); err == nil {
-		return control, nil
-	}
-	if errors.Is(err, gateway.ErrUnanswered) {
-		err = fmt.Errorf("%w within %s: the guest is not up, or has not asked for its address by DHCP",
-			err, gateway.DialBudget)
-	}
-	return nil, fault.Wrap(fault.Unavailable, errors.Join(err, control.Close()),
-		"connect to port %d of guest %s (%s)", to.Port(), name, to.Addr())
 }

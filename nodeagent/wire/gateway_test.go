@@ -53,9 +53,9 @@ func wantEcho(t *testing.T, c halfCloser, size int) {
 	}
 }
 
-func (r *gatewayRig) login() *net.UnixConn {
+func (r *gatewayRig) login() halfCloser {
 	r.t.Helper()
-	c, err := r.DialGuest(r.t.Context(), "c", "g", echoPort)
+	c, err := r.ConnectGuest(r.t.Context(), "c", "g", echoPort)
 	must(r.t, err)
 	return c
 }
@@ -65,7 +65,7 @@ func TestDialGuest_IsExemptFromPolicyAndFence(t *testing.T) {
 	r.fenced.Store(true)
 	r.start()
 	wantEcho(t, r.login(), 8<<20)
-	_, err := r.DialGuest(t.Context(), "c", "g", 22)
+	_, err := r.ConnectGuest(t.Context(), "c", "g", 22)
 	if !errors.Is(err, gateway.ErrRefused) || fault.ClassOf(err) != fault.Unavailable {
 		t.Errorf("connect to a closed port: %v, want a refusal of class unavailable", err)
 	}
@@ -235,8 +235,29 @@ func raise(t *testing.T, device string, addresses ...string) {
 	must(t, netlink.LinkSetUp(link))
 }
 
-// The node and a server each have a namespace, with nothing but a cable between them. Every destination has a
-// listener, so a refusal is the gateway's.
+// startBetweenNamespaces gives the node (192.0.2.1) and a server (192.0.2.2 and .200) a namespace each, with nothing
+// but a cable between them. It calls a function in each, and starts the gateway on the node.
+func (r *gatewayRig) startBetweenNamespaces(onServer, onNode func()) {
+	t := r.t
+	inNewNamespace(t, func() {
+		node, err := netns.Get()
+		must(t, err)
+		inNewNamespace(t, func() {
+			cable := &netlink.Veth{
+				LinkAttrs: netlink.LinkAttrs{Name: "server"}, PeerName: "node", PeerNamespace: netlink.NsFd(node),
+			}
+			must(t, errors.Join(netlink.LinkAdd(cable), node.Close()))
+			raise(t, "server", "192.0.2.2/24", "192.0.2.200/24")
+			onServer()
+		})
+		raise(t, "lo")
+		raise(t, "node", "192.0.2.1/24")
+		onNode()
+		r.start()
+	})
+}
+
+// Every destination has a listener, so a refusal is the gateway's.
 func TestGateway_NATReachesOnlyWhatTheSiteAllows(t *testing.T) {
 	mustrun.Need(t, mustrun.NetNS)
 	r := newGatewayRig(t, subnet.Network{NAT: true, Outside: outside.Allow})
@@ -248,25 +269,13 @@ func TestGateway_NATReachesOnlyWhatTheSiteAllows(t *testing.T) {
 		t.Cleanup(func() { must(t, l.Close()) })
 	}
 	var datagrams net.PacketConn
-	inNewNamespace(t, func() {
-		node, err := netns.Get()
-		must(t, err)
-		inNewNamespace(t, func() {
-			cable := &netlink.Veth{
-				LinkAttrs: netlink.LinkAttrs{Name: "server"}, PeerName: "node", PeerNamespace: netlink.NsFd(node),
-			}
-			must(t, errors.Join(netlink.LinkAdd(cable), node.Close()))
-			raise(t, "server", "192.0.2.2/24", "192.0.2.200/24")
-			serve(":7")
-			serve(":8")
-			datagrams, err = net.ListenPacket("udp4", "192.0.2.2:7")
-			must(t, err)
-		})
-		raise(t, "lo")
-		raise(t, "node", "192.0.2.1/24")
+	r.startBetweenNamespaces(func() {
 		serve(":7")
-		r.start()
-	})
+		serve(":8")
+		var err error
+		datagrams, err = net.ListenPacket("udp4", "192.0.2.2:7")
+		must(t, err)
+	}, func() { serve(":7") })
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	dial := func(to string) (*gonet.TCPConn, error) {
@@ -280,6 +289,7 @@ func TestGateway_NATReachesOnlyWhatTheSiteAllows(t *testing.T) {
 			t.Errorf("connect to %s: %v, want a refusal", to, err)
 		}
 	}
+	r.wantRefusals("not-allowed", 3)
 
 	server, buf := inGuest("192.0.2.2:7"), make([]byte, 16)
 	client, err := gonet.DialUDP(r.guest, nil, &server, ipv4.ProtocolNumber)

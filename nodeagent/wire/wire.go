@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fermata/nodeagent/dataplane"
@@ -40,6 +41,8 @@ type Wire struct {
 	Fencer  *fencer.Fencer    // immutable; the agent's own
 
 	gateways sync.Mutex // held while gateways are started or forgotten; taken before the locks of Host
+
+	refusals atomic.Pointer[refusalCounts] // only KeepGateways replaces them
 
 	leases   sync.Mutex // held while the fencers get their orders; taken before the locks of Host
 	renewal  Renewal    // the latest; guarded by leases

@@ -1,0 +1,119 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+
+	"fermata/nodeagent/gateway"
+	"fermata/nodeagent/internal/gatewayctl"
+	"fermata/nodeagent/journal"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+	"fermata/protocol/subnet"
+)
+
+// ConnectGuest opens a TCP connection to a port of a guest of this node, on its first card that has a gateway. ctx
+// bounds only the opening. The connection survives checkpoints, and ends with the cluster's incarnation.
+//
+// Read returns io.EOF only if the guest has ended its output, and Close without CloseWrite resets the connection. With
+// a gateway of release 78b78aa6, though, both sides may take a reset for an ordinary end.
+//
+// On error: class unavailable says that a later attempt may succeed. It wraps gateway.ErrRefused or
+// gateway.ErrUnanswered if the guest is the reason.
+func (w *Wire) ConnectGuest(ctx context.Context, cluster, name string, port uint16) (attach.Duplex, error) {
+	r, err := w.routeTo(cluster, name, port)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
+	defer cancel()
+	report, err := w.askGateway(ctx, r.cluster, r.network)
+	if err != nil {
+		return nil, w.gatewayDown(r.network, err)
+	}
+	control, err := w.dialThrough(ctx, r, report.Frames)
+	switch {
+	case err != nil:
+		return nil, err
+	case report.Frames:
+		return gatewayctl.NewConn(control), nil
+	default:
+		return control, nil
+	}
+}
+
+// DialGuest is like ConnectGuest, but returns a plain socket, which cannot carry a reset.
+func (w *Wire) DialGuest(ctx context.Context, cluster, name string, port uint16) (*net.UnixConn, error) {
+	r, err := w.routeTo(cluster, name, port)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
+	defer cancel()
+	return w.dialThrough(ctx, r, false)
+}
+
+// route is the way to a port of a guest.
+type route struct {
+	cluster journal.Cluster
+	network subnet.Network
+	guest   string
+	to      netip.AddrPort
+}
+
+func (w *Wire) routeTo(cluster, name string, port uint16) (route, error) {
+	g, err := w.Host.Find(cluster, name)
+	if err != nil {
+		return route{}, err
+	}
+	rec := w.Host.Cluster(cluster).Record()
+	for _, card := range g.Spec.GetNics() {
+		for _, n := range rec.Gateways {
+			if address, known := n.AddressOf(name); known && n.Name == card.GetNetwork() {
+				return route{cluster: rec, network: n, guest: name, to: netip.AddrPortFrom(address, port)}, nil
+			}
+		}
+	}
+	return route{}, fault.WithHint(
+		fault.New(fault.Invalid, "guest %s of cluster %s is on no network with a gateway", name, cluster),
+		"give one of its networks `gateway: true`, and start the cluster anew")
+}
+
+func (w *Wire) askGateway(ctx context.Context, rec journal.Cluster, n subnet.Network) (gatewayctl.Report, error) {
+	control, err := w.dialGateway(rec, n)
+	if err != nil {
+		return gatewayctl.Report{}, err
+	}
+	report, err := gatewayctl.Ask(ctx, control)
+	return report, errors.Join(err, control.Close())
+}
+
+func (w *Wire) gatewayDown(n subnet.Network, err error) error {
+	return fault.Wrap(fault.Unavailable, err, "the gateway of network %s on node %s is down", n.Name, w.Host.Node)
+}
+
+func (w *Wire) dialThrough(ctx context.Context, r route, framed bool) (*net.UnixConn, error) {
+	control, err := w.dialGateway(r.cluster, r.network)
+	if err != nil {
+		return nil, w.gatewayDown(r.network, err)
+	}
+	if framed {
+		_, err = io.WriteString(control, gatewayctl.Framed) // a new socket has room for it
+	}
+	if err == nil {
+		err = gateway.Dial(ctx, control, r.to)
+	}
+	if err == nil {
+		return control, nil
+	}
+	if errors.Is(err, gateway.ErrUnanswered) {
+		err = fmt.Errorf("%w within %s: the guest is not up, or has not asked for its address by DHCP",
+			err, gateway.DialBudget)
+	}
+	return nil, fault.Wrap(fault.Unavailable, errors.Join(err, control.Close()),
+		"connect to port %d of guest %s (%s)", r.to.Port(), r.guest, r.to.Addr())
+}
