@@ -103,6 +103,8 @@ type NIC struct {
 	Bridge string            `json:"bridge"` // bridge of the node to which the card is connected, if Fermata does not switch its network
 
 	Address string `json:"address,omitempty"` // that the gateway of its network gives it
+
+	Refusals map[string]uint64 `json:"refusals,omitempty"` // by that gateway since its start, by reason
 }
 
 // OfClusters converts the coordinator's answer, and sorts the clusters by name.
@@ -178,7 +180,7 @@ func ofNIC(m *api.NICStatus) NIC {
 		FramesReceived: m.GetFramesReceived(), FramesSent: m.GetFramesSent(),
 		FramesDropped: m.GetFramesDropped(), FramesHeld: m.GetFramesHeld(), FramesSpoofed: m.GetFramesSpoofed(),
 		FramesRecorded: m.GetFramesRecorded(), FramesInjected: m.GetFramesInjected(), Drops: maps.Clone(m.GetDrops()),
-		Bridge: m.GetBridge(),
+		Bridge: m.GetBridge(), Refusals: maps.Clone(m.GetRefusals()),
 	}
 }
 
@@ -260,7 +262,10 @@ func (c Cluster) WriteTable(w io.Writer) error {
 			return err
 		}
 	}
-	if err := writeNICs(w, c.Guests); err != nil || len(c.Uplinks) == 0 {
+	if err := writeNICs(w, c.Guests); err != nil {
+		return err
+	}
+	if err := writeRefusals(w, c.Guests); err != nil || len(c.Uplinks) == 0 {
 		return err
 	}
 	rows := render.NewRows("NETWORK", "UPLINK", "NODE", "OUTSIDE", "RECEIVED", "SENT", "DROPPED", "WAITING")
