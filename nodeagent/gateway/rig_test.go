@@ -40,7 +40,7 @@ func must(t *testing.T, err error) {
 
 // network returns a network with a card for each guest. The first has the MAC address of the rig's guest.
 func network(prefix string, nat bool, guests ...string) subnet.Network {
-	n := subnet.Network{Prefix: netip.MustParsePrefix(prefix), MTU: 1500, NAT: nat}
+	n := subnet.Network{Prefix: netip.MustParsePrefix(prefix), MTU: 32000, NAT: nat}
 	for i, guest := range guests {
 		mac := card
 		mac[4] = byte(i)
