@@ -47,6 +47,7 @@ type Env struct {
 	mu          sync.Mutex
 	onInterrupt string    // what an interrupt does to the command; guarded by mu
 	notices     io.Writer // where Notice prints, nil for Stderr; guarded by mu
+	ownArgs     []string  // Args without a command for a guest, nil if they have none; guarded by mu
 }
 
 // Func runs a command and returns its error. ctx ends at the first interrupt, with

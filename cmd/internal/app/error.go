@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fermata/protocol/fault"
@@ -25,7 +26,7 @@ type errorDocument struct {
 // writeError prints the error of a command as the last line of standard error: as text,
 // or as JSON if the command was to print JSON.
 func writeError(env *Env, err error) {
-	if !wantsJSON(env.Args) {
+	if !wantsJSON(env.own()) {
 		fmt.Fprintf(env.Stderr, "%s: %s\n", Name, oneLine(err))
 		return
 	}
@@ -43,6 +44,25 @@ func writeError(env *Env, err error) {
 		return
 	}
 	env.Stderr.Write(line.Bytes()) // if this fails, the exit status still reports the error
+}
+
+// PassesOn declares that Args end with n words for another program, and then with more words of our own. An -o among
+// the former says nothing about the format of errors.
+func (e *Env) PassesOn(n, more int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	end := len(e.Args) - more
+	e.ownArgs = slices.Concat(e.Args[:end-n], e.Args[end:])
+}
+
+// own returns the arguments that are meant for this program.
+func (e *Env) own() []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ownArgs == nil {
+		return e.Args
+	}
+	return e.ownArgs
 }
 
 // wantsJSON reports whether the arguments contain -o json or --log-json. It cannot ask the

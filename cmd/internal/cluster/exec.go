@@ -43,6 +43,7 @@ type execution struct {
 
 func newExecCommand(o *operator) *cobra.Command {
 	e := &execution{operator: o}
+	var words execLine
 	c := &cobra.Command{
 		Use:   "exec CLUSTER[/GUESTS] -- COMMAND...",
 		Short: "Run a command in one, some or all guests",
@@ -53,26 +54,31 @@ output begins with its guest, unless you name exactly one. USER@CLUSTER runs the
 command as another user. The words of COMMAND arrive as they are, but a single
 word is read by the guest's shell.
 
+Without --, flags inside COMMAND belong to it, and so does -h. Flags of fermata
+at its very end are taken for fermata, unless they were given before.
+
 The exit status is the highest of all guests. If a guest cannot be reached, the
 command still runs in the others, and the status is that of the error.`,
 		Example: `  fermata exec sim -- hostname
   fermata exec sim/g[1-2] -- 'df -h | grep vda'
   fermata exec sim --stdin -- sh < setup.sh`,
-		Args:              atLeast(2),
+		Args: func(c *cobra.Command, args []string) (err error) {
+			words, err = readExecLine(c, args)
+			return err
+		},
 		ValidArgsFunction: o.completeSelection,
 		RunE: func(c *cobra.Command, args []string) (err error) {
+			words.announce(o.Env)
 			if e.Selection, err = access.ParseSelection(args[0]); err != nil {
 				return err
 			}
-			if e.line = args[1]; len(args) > 2 {
-				e.line = access.Quote(args[1:]...)
-			}
-			if e.line == "" || e.timeout < 0 {
+			if e.line = words.shell(); e.line == "" || e.timeout < 0 {
 				return app.Usagef("the command must not be empty, nor --timeout negative")
 			}
 			return e.run(c.Context())
 		},
 	}
+	stopAtArguments(c, o.Env)
 	c.Flags().BoolVarP(&e.stdin, "stdin", "i", false, "give standard input to each guest")
 	c.Flags().DurationVar(&e.timeout, "timeout", 0, "end the command after this time")
 	return o.Reads(c)

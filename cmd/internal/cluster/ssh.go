@@ -54,6 +54,7 @@ puts the cluster's key into ~/.cache/fermata/ssh. --stdio is its ProxyCommand.`,
 			if help, _ := c.Flags().GetBool("help"); help {
 				return c.Help()
 			}
+			o.Env.PassesOn(c.Flags().NArg(), 0)
 			return o.ssh(c.Context(), args[0], strings.Join(c.Flags().Args(), " "), f)
 		},
 	}
