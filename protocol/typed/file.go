@@ -37,11 +37,17 @@ var (
 )
 
 // YAML is Text for a YAML file. It also turns no-break spaces and their like into spaces where they
-// indent a line, end it, or stand beside punctuation. Inside a value they stay. Lines keep their numbers.
+// indent a line, end it, or stand beside punctuation. Inside a value they stay, and so does all the text of a
+// block scalar. Lines keep their numbers.
 func YAML(data []byte) []byte {
 	if data = Text(data); !utf8.Valid(data) || !oddForm.Match(data) {
 		return data
 	}
+	return repairAroundScalars(data)
+}
+
+// repairBlanks does the work of YAML for a line, or for the part of one that is outside a quoted value.
+func repairBlanks(data []byte) []byte {
 	var out []byte
 	done := 0
 	for _, at := range tokenForm.FindAllIndex(data, -1) {

@@ -155,6 +155,26 @@ func TestReadSpec_FindsItAnywhereInTheCampaign(t *testing.T) {
 	}
 }
 
+func TestRead_KeepsBlockScalars(t *testing.T) {
+	const script = "#!/bin/sh\n  echo a\u00a0: b\n  \u3000c\u00a0\n"
+	block := "\n          " + strings.ReplaceAll(script, "\n", "\n          ") + "\n"
+	for _, c := range [][2]string{{"|", "16MiB"}, {"|", "*m"}, {">", "*m"}} { // an alias makes Parse write the text anew
+		text := "vars: {M: &m 16MiB}\nchecks:\n  - host: |" + block + "spec:\n  name: x\n  guests:\n    - name: a\n" +
+			"      memory: " + c[1] + "\n      kernel: /k\n      cloud_init:\n        user_data: " + c[0] + block
+		f, err := load(write(t, t.TempDir(), "f.yaml", text), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, _, err := f.ReadSpec(os.Getenv)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := s.Guests[0].CloudInit.UserData; got != script || f.Checks[0].Host != script {
+			t.Errorf("%v: user data %q, command %q", c, got, f.Checks[0].Host)
+		}
+	}
+}
+
 func TestMistakes_ComeTogetherAndInOrder(t *testing.T) {
 	_, err := scenario.Parse(scenario.Source{Path: "f", Text: "confirm: x\nload: y\n\"\\e[2J\": z\n" + checks})
 	listed, ok := errors.AsType[*yamlwalk.Problems](err)

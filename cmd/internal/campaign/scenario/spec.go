@@ -42,11 +42,25 @@ func (p *parser) specSource(top map[string]entry) specSource {
 	}
 	// It shares lines or anchors with the rest of the campaign.
 	whole, _ := e.WrittenOut() // which reports its failure
+	unfold(whole)
 	data, err := yaml.Marshal(whole)
 	if err != nil {
 		e.Problem("%v", err)
 	}
 	return specSource{line: e.Line, text: string(data), moved: true}
+}
+
+// unfold makes folded scalars literal ones with the same value. The library adds line breaks when it writes the former.
+func unfold(n *yaml.Node) {
+	if n == nil {
+		return
+	}
+	if n.Style&yaml.FoldedStyle != 0 {
+		n.Style ^= yaml.FoldedStyle | yaml.LiteralStyle
+	}
+	for _, child := range n.Content {
+		unfold(child)
+	}
 }
 
 func sameNode(a, b *yaml.Node) bool {
