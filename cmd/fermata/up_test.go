@@ -1,19 +1,23 @@
 package main
 
 import (
+	"encoding/binary"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"unicode/utf16"
 
 	"fermata/cmd/internal/operatortest"
+	"fermata/coordinator/spec"
+	"fermata/protocol/api"
 )
 
 func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"private": "-----BEGIN OPENSSH PRIVATE KEY-----\nhidden\n", "cut.pub": "ssh-ed25519 AAAAC3Nza\n", "empty": "# none\n",
-		"bare.yaml": "packages: [git]\n", "large": "#!" + strings.Repeat("x", 1<<16),
+		"bare.yaml": "packages: [git]\n", "large": "#!" + strings.Repeat("x", 1<<16), "latin": "#!/bin/sh\n# caf\xe9\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -35,6 +39,7 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 		"sim --image i --ssh-key D/missing":     "no such file",
 		"sim --image i --user-data D/bare.yaml": "--user-data: cloud-init would ignore it",
 		"sim --image i --user-data D/large":     "more than 65536 bytes",
+		"sim --image i --user-data D/latin":     "is not text in UTF-8",
 	} {
 		server := operatortest.New(t)
 		args := append([]string{"up"}, strings.Fields(line)...)
@@ -45,6 +50,28 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 		if r.status == 0 || !strings.Contains(r.stderr, want) || strings.Contains(r.stderr, "hidden") ||
 			len(server.Requests()) > 0 {
 			t.Errorf("%s: status %d, %q; want %q", line, r.status, r.stderr, want)
+		}
+	}
+}
+
+func TestUp_ReadsUserDataAsEditorsWriteIt(t *testing.T) {
+	text := "\n#!/bin/sh\necho grüß\u00a0: dich\n" + strings.Repeat("# more than half of the limit\n", 2000)
+	windows := "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n")
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(windows)))
+	noErr(t, err)
+	for name, c := range map[string][2]string{
+		"UTF-8": {windows, text}, "UTF-16": {string(wide), text}, "a tab": {"\t#!/bin/sh\n", "#!/bin/sh\n"},
+	} {
+		server, file := operatortest.New(t), filepath.Join(t.TempDir(), "data")
+		noErr(t, os.WriteFile(file, []byte(c[0]), 0o600))
+		wantEnd(t, fermata(t, server, "up", "demo", "--image", "i", "--user-data", file, "--wait=false"), 0, "")
+		if t.Failed() {
+			return
+		}
+		s, _, err := spec.Sent(server.Requests()[0].(*api.CreateClusterRequest).GetSpecYaml())
+		noErr(t, err)
+		if got := s.Guests[0].CloudInit.UserData; got != c[1] {
+			t.Errorf("%s: got %.60q", name, got)
 		}
 	}
 }

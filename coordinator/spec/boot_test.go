@@ -55,6 +55,33 @@ func TestCloudInit_Refused(t *testing.T) {
 	}
 }
 
+func TestUserData_KeepsItsBytesAndNeedsAnAgentThatReadsIt(t *testing.T) {
+	before := slices.DeleteFunc(api.Features(), func(f string) bool { return f == api.FeatureUserDataParts })
+	for data, plain := range map[string]bool{
+		"#!/bin/sh\necho Attention\u00a0: fini\n\u3000x\n": true,
+		"\n#cloud-config\na: 1\n":                          false,
+		"\n\n  #!/bin/sh\n":                                false,
+		"Content-Type: multipart/mixed; boundary=b\nMIME-Version: 1.0\n\n--b\n\n#!/bin/sh\n--b--\n": false,
+	} {
+		s, _, err := readTyped("/", "name: c\nguests:\n- name: a\n  memory: 64MiB\n  kernel: /k\n  cloud_init:\n"+
+			"    user_data: |2\n      "+strings.ReplaceAll(data, "\n", "\n      "))
+		if err != nil {
+			t.Fatal(err)
+		}
+		canonical, err := s.Encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = decode(t, string(canonical))
+		if got := s.GuestSpecs()[0].CloudInit.UserData; got != data {
+			t.Errorf("%q has become %q", data, got)
+		}
+		if needs := s.Guests[0].Needs(); (needs.UnknownTo(before) == nil) != plain || needs.UnknownTo(api.Features()) != nil {
+			t.Errorf("%q needs %v", data, needs)
+		}
+	}
+}
+
 func TestStandardDevices(t *testing.T) {
 	s := decode(t, fmt.Sprintf(booting, `{name: disk, firmware: auto}, {name: kernel, kernel: /k},
   {name: bare, display: false, rng: no, vmgenid: false}, {name: uefi, firmware: UEFI, display: true}`))

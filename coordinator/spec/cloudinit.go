@@ -2,14 +2,13 @@ package spec
 
 import (
 	"regexp"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/crypto/ssh"
 
+	"fermata/internal/userdata"
 	"fermata/protocol/api"
-	"fermata/protocol/typed"
 )
 
 // CloudInit is what a guest's seed for cloud-init says, besides its host name and the keys of the cluster. The fields
@@ -29,11 +28,6 @@ const (
 
 // userForm matches the names that useradd accepts on all distributions.
 var userForm = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
-
-// userDataKinds are the first lines by which cloud-init recognises user data ("User data formats" in its manual).
-var userDataKinds = []string{
-	"#cloud-config", "#!", "#include", "#cloud-boothook", "#part-handler", "## template: jinja",
-}
 
 // decodeCloudInit reads a mapping, or a boolean that stands for the defaults or for no seed.
 func decodeCloudInit(at place) *CloudInit {
@@ -83,19 +77,15 @@ func (p place) userData() string {
 	if !p.resolved() {
 		return ""
 	}
-	text := p.Node.Value
-	begins := func(kind string) bool { return strings.HasPrefix(text, kind) }
+	text := strings.TrimLeft(p.Node.Value, "\t") // the library cannot read a block scalar that it begins with a tab
 	switch {
 	case p.Node.Kind != yaml.ScalarNode || p.Node.ShortTag() != "!!str":
 		p.problem("want a text; write user_data: | and indent its lines below")
 	case len(text) > MaxUserData:
 		p.problem("has %d bytes, at most %d are allowed", len(text), MaxUserData)
-	case text != "" && !slices.ContainsFunc(userDataKinds, begins):
-		p.problem("cloud-init would ignore it; begin with the line #cloud-config, or with #! for a script")
-	case begins("#cloud-config"):
-		if err := yaml.Unmarshal([]byte(text), &yaml.Node{}); err != nil {
-			line, reason := typed.Syntax([]byte(text), err)
-			p.problem("its line %d is not YAML: %s", line, reason)
+	default:
+		if err := userdata.Check(text); err != nil {
+			p.problem("%v", err)
 		}
 	}
 	return text
@@ -110,6 +100,14 @@ func (c *CloudInit) bytes() (n int) {
 		n += len(key)
 	}
 	return n + len(c.UserData)
+}
+
+// needs returns what c asks of an agent beyond a seed. Older ones pass user data on as one plain text.
+func (c *CloudInit) needs() Needs {
+	if c == nil || userdata.Plain(c.UserData) {
+		return nil
+	}
+	return Needs{{"user_data in MIME form or with leading blanks", api.FeatureUserDataParts}}
 }
 
 // servesDHCP reports whether guests can expect an address on the network.

@@ -247,7 +247,7 @@ func (g *Guest) Needs() (all Needs) {
 			all = append(all, need{k.name, k.feature})
 		}
 	}
-	return all
+	return append(all, g.CloudInit.needs()...)
 }
 
 // UnknownTo returns the keys that an agent with these features does not know.

@@ -1,16 +1,13 @@
 package seed
 
 import (
-	"bytes"
 	"crypto/sha256"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"mime/multipart"
-	"net/textproto"
 	"slices"
 
+	"fermata/internal/userdata"
 	"fermata/protocol/api"
 	"fermata/protocol/login"
 )
@@ -114,30 +111,15 @@ func configOf(c *api.CloudInit, keys login.Keys) config {
 	return cfg
 }
 
-// userData returns a MIME archive with the operator's user data, unchanged, and then our configuration.
+// userData returns a MIME archive with the parts of the operator's user data, and then our configuration.
 func userData(c *api.CloudInit, keys login.Keys) ([]byte, error) {
 	ours, err := json.Marshal(configOf(c, keys))
 	if err != nil {
 		return nil, err
 	}
-	var b bytes.Buffer
-	w := multipart.NewWriter(&b)
-	fmt.Fprintf(&b, "Content-Type: multipart/mixed; boundary=%q\r\nMIME-Version: 1.0\r\n\r\n", w.Boundary())
-	for _, text := range []string{c.GetUserData(), "#cloud-config\n" + string(ours)} {
-		if text == "" {
-			continue
-		}
-		part, err := w.CreatePart(textproto.MIMEHeader{
-			"Content-Type":              {"text/plain; charset=utf-8"}, // cloud-init then goes by the first line
-			"Content-Transfer-Encoding": {"base64"},
-		})
-		if err != nil {
-			return nil, err
-		}
-		if _, err := part.Write(base64.StdEncoding.AppendEncode(nil, []byte(text))); err != nil {
-			return nil, err
-		}
+	parts, err := userdata.Parts(c.GetUserData())
+	if err != nil {
+		return nil, fmt.Errorf("user data: %w", err)
 	}
-	err = w.Close()
-	return b.Bytes(), err
+	return archiveOf(append(parts, userdata.Part{Body: "#cloud-config\n" + string(ours)}))
 }

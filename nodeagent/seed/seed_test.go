@@ -89,6 +89,18 @@ func TestWrite(t *testing.T) {
 	}
 }
 
+func TestUserData_HasThePartsOfAnArchive(t *testing.T) {
+	const own = "\nContent-Type: multipart/mixed; boundary=b\n\n--b\nContent-Type: text/cloud-config\nMerge-Type: list()\n" +
+		"\na: ü\n--b\n\n\n#!/bin/sh\n--b--\n"
+	archive, err := userData(&api.CloudInit{UserData: own}, login.Keys{User: "root", Secret: login.NewSecret()})
+	check(t, err)
+	parts := partsOf(t, archive)
+	if !slices.Equal(parts[:len(parts)-1], []string{"a: ü", "#!/bin/sh"}) ||
+		!bytes.Contains(archive, []byte("Content-Type: text/cloud-config\r\nMerge-Type: list()\r\n")) {
+		t.Errorf("parts %q in\n%s", parts, archive)
+	}
+}
+
 // A cluster that boots from the saved disk of its namesake must get its own keys.
 func TestInstanceID_ChangesWithTheKeys(t *testing.T) {
 	id := func() string { return instanceID("sim", "g1", login.Keys{User: "root", Secret: login.NewSecret()}) }

@@ -14,6 +14,7 @@ const (
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureTrickle        = "trickle"         // the service Trickle
+	FeatureUserDataParts  = "user-data-parts" // CloudInit.user_data in MIME form, or with leading blanks
 	FeatureWatchdogDevice = "watchdog-device" // GuestSpec.watchdog_device
 )
 
@@ -23,7 +24,7 @@ func Features() []string {
 		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
-		FeatureLazyMemory, FeatureFaults,
+		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts,
 	}
 }
 

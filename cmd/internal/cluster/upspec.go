@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -153,12 +154,17 @@ func readText(flag, path string) (string, error) {
 	if err != nil {
 		return "", app.Usage(fmt.Errorf("%s: %w", flag, err))
 	}
-	data, err := io.ReadAll(io.LimitReader(f, spec.MaxUserData+1))
+	const most = 4*spec.MaxUserData + 2 // a line end takes four bytes in UTF-16
+	data, err := io.ReadAll(io.LimitReader(f, most+1))
 	if err := errors.Join(err, f.Close()); err != nil {
 		return "", app.Usage(fmt.Errorf("%s: %w", flag, err))
 	}
-	if len(data) > spec.MaxUserData {
+	text := strings.ReplaceAll(string(typed.Text(data)), "\r\n", "\n")
+	switch {
+	case len(data) > most || len(text) > spec.MaxUserData:
 		return "", app.Usagef("%s: %s has more than %d bytes", flag, path, spec.MaxUserData)
+	case !utf8.ValidString(text) || strings.ContainsRune(text, 0):
+		return "", app.Usagef("%s: %s is not text in UTF-8; unpack it, or save it with that encoding", flag, path)
 	}
-	return strings.ReplaceAll(string(typed.Text(data)), "\r\n", "\n"), nil
+	return strings.TrimLeft(text, "\t"), nil // the YAML library cannot read a block scalar that it begins with a tab
 }
