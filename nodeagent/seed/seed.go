@@ -2,7 +2,6 @@
 package seed
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -29,26 +28,21 @@ func Write(path, cluster string, guest *api.GuestSpec, keys login.Keys) error {
 	return nil
 }
 
-func write(path, cluster string, guest *api.GuestSpec, keys login.Keys) (err error) {
+func write(path, cluster string, guest *api.GuestSpec, keys login.Keys) error {
 	files, err := filesOf(cluster, guest, keys)
 	if err != nil {
 		return err
 	}
-	w, err := iso9660.NewWriter()
+	image, err := imageOf(files)
 	if err != nil {
 		return err
-	}
-	defer func() { err = errors.Join(err, w.Cleanup()) }()
-	for name, content := range files {
-		if err := w.AddFile(bytes.NewReader(content), name); err != nil {
-			return err
-		}
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	return errors.Join(w.WriteTo(f, label), f.Close())
+	_, err = f.Write(image)
+	return errors.Join(err, f.Close())
 }
 
 // ReadFile returns a file in the root of the seed at path.

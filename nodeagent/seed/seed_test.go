@@ -89,6 +89,31 @@ func TestWrite(t *testing.T) {
 	}
 }
 
+func TestWrite_NeedsNoTemporaryDirectory(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
+	guest := &api.GuestSpec{Name: "g1", CloudInit: &api.CloudInit{}}
+	check(t, Write(filepath.Join(dir, "seed"), "sim", guest, login.Keys{User: "root", Secret: login.NewSecret()}))
+	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
+		t.Errorf("the directory has %v, %v", left, err)
+	}
+}
+
+func TestImageOf_KeepsFilesOfEverySize(t *testing.T) {
+	files := map[string][]byte{}
+	for i, size := range []int{0, 1, sectorBytes - 1, sectorBytes, sectorBytes + 1, 100_000} {
+		name := byte('a' + i)
+		files[string(name)] = bytes.Repeat([]byte{name}, size)
+	}
+	image, err := imageOf(files)
+	check(t, err)
+	for name, want := range files {
+		if got, err := readFile(bytes.NewReader(image), name); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s has %d bytes, %v; want %d", name, len(got), err, len(want))
+		}
+	}
+}
+
 func TestUserData_HasThePartsOfAnArchive(t *testing.T) {
 	const own = "\nContent-Type: multipart/mixed; boundary=b\n\n--b\nContent-Type: text/cloud-config\nMerge-Type: list()\n" +
 		"\na: ü\n--b\n\n\n#!/bin/sh\n--b--\n"
