@@ -18,6 +18,7 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 	for name, text := range map[string]string{
 		"private": "-----BEGIN OPENSSH PRIVATE KEY-----\nhidden\n", "cut.pub": "ssh-ed25519 AAAAC3Nza\n", "empty": "# none\n",
 		"bare.yaml": "packages: [git]\n", "large": "#!" + strings.Repeat("x", 1<<16), "latin": "#!/bin/sh\n# caf\xe9\n",
+		"host.yaml": "#cloud-config\nssh_keys: {ed25519_private: hidden}\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -40,6 +41,7 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 		"sim --image i --user-data D/bare.yaml": "--user-data: cloud-init would ignore it",
 		"sim --image i --user-data D/large":     "more than 65536 bytes",
 		"sim --image i --user-data D/latin":     "is not text in UTF-8",
+		"sim --image i --user-data D/host.yaml": "would replace the cluster's host key",
 	} {
 		server := operatortest.New(t)
 		args := append([]string{"up"}, strings.Fields(line)...)

@@ -82,6 +82,21 @@ func TestUserData_KeepsItsBytesAndNeedsAnAgentThatReadsIt(t *testing.T) {
 	}
 }
 
+func TestUserData_HasNoOwnHostKeyUnlessItIsStored(t *testing.T) {
+	with := func(kind string) string {
+		const data = "Content-Type: text/cloud-config\n\nssh_keys: {%s_private: hidden}\n"
+		return fmt.Sprintf(booting, fmt.Sprintf("{name: a, cloud_init: {user_data: %q}}", fmt.Sprintf(data, kind)))
+	}
+	_, _, err := readTyped("/", with("ed25519"))
+	if got := fmt.Sprint(err); !strings.Contains(got, "the cluster's host key") || strings.Contains(got, "hidden") {
+		t.Errorf("error %v", err)
+	}
+	if _, _, err := readTyped("/", with("rsa")); err != nil {
+		t.Error(err)
+	}
+	decode(t, with("ed25519"))
+}
+
 func TestStandardDevices(t *testing.T) {
 	s := decode(t, fmt.Sprintf(booting, `{name: disk, firmware: auto}, {name: kernel, kernel: /k},
   {name: bare, display: false, rng: no, vmgenid: false}, {name: uefi, firmware: UEFI, display: true}`))

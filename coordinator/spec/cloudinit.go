@@ -84,7 +84,11 @@ func (p place) userData() string {
 	case len(text) > MaxUserData:
 		p.problem("has %d bytes, at most %d are allowed", len(text), MaxUserData)
 	default:
-		if err := userdata.Check(text); err != nil {
+		err := userdata.Check(text)
+		if err == nil && p.in.origin != nil { // a person has written it
+			err = userdata.CheckHostKey(text)
+		}
+		if err != nil {
 			p.problem("%v", err)
 		}
 	}

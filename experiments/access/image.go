@@ -25,7 +25,7 @@ import email, json
 seed = email.message_from_file(open("/mnt/user-data")).get_payload()[-1].get_payload(decode=True)
 config = json.loads(seed.split(b"\n", 1)[1])
 open("/etc/ssh/ssh_host_ed25519_key", "w").write(config["ssh_keys"]["ed25519_private"])
-open("/root/.ssh/authorized_keys", "w").write("\n".join(config["users"][0]["ssh_authorized_keys"]))
+open("/root/.ssh/authorized_keys", "w").write("\n".join(config["ssh_authorized_keys"]))
 END
 ip link set eth0 up
 dhclient eth0

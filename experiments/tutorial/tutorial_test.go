@@ -101,6 +101,7 @@ func TestTutorial(t *testing.T) {
 		"fermata up": func(out string) {
 			term.wantIn(out, `^g1 +n[12] +running`, `^g2 +n[12] +running`)
 			term.run("fermata node uncordon n3; fermata node uncordon n4")
+			checkAccounts(term)
 		},
 		"fermata exec": func(out string) { term.wantIn(out, `g1\W+g1$`, `g2\W+g2$`) },
 		"ssh -F":       func(out string) { term.wantIn(out, `^g2$`) },
@@ -140,15 +141,4 @@ func TestTutorial(t *testing.T) {
 	if *again {
 		bootAgain(term)
 	}
-}
-
-// bootAgain boots the saved image, whose cloud-init has run before with other keys.
-func bootAgain(t terminal) {
-	mustrun.Need(t, mustrun.OVMF)
-	t.run("fermata cluster stop sim; fermata cluster delete sim")
-	t.run(`printf '#cloud-config\r\nwrite_files: [{path: /etc/motd, content: grüß dich}]\r\n' >user.yaml`)
-	t.run("fermata up sim --image solver --memory 512MiB --firmware uefi --user alice --user-data user.yaml")
-	t.run("fermata checkpoint sim; fermata rollback sim")
-	t.wantIn(t.run("fermata ssh sim/g1 'whoami; sudo ls /opt /sys/firmware; cat /etc/motd'"),
-		`^alice$`, `^solver$`, `^efi$`, `^grüß dich$`)
 }

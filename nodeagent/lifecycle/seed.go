@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"path/filepath"
 	"slices"
 
@@ -11,6 +12,7 @@ import (
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/login"
+	"fermata/protocol/subnet"
 	"fermata/vmm/qemu"
 )
 
@@ -42,7 +44,13 @@ func (b *builder) placeSeed(ctx context.Context) error {
 	if len(keys.Secret) == 0 {
 		keys.Secret = login.NewSecret()
 	}
-	return seed.Write(g.Boot.Seed, b.cluster.Name, g.Spec, keys)
+	var gateways []netip.Addr
+	for _, n := range b.cluster.Record().Gateways {
+		if _, attached := n.AddressOf(g.Spec.Name); attached {
+			gateways = append(gateways, subnet.Gateway(n.Prefix))
+		}
+	}
+	return seed.WriteWithGateways(g.Boot.Seed, b.cluster.Name, g.Spec, keys, gateways)
 }
 
 // withSeed returns disks and, behind them, the guest's seed.

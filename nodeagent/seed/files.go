@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"fermata/internal/userdata"
@@ -13,12 +14,12 @@ import (
 )
 
 // filesOf returns the files of a seed by their names. cloud-init reads them as YAML, which includes JSON.
-func filesOf(cluster string, guest *api.GuestSpec, keys login.Keys) (map[string][]byte, error) {
+func filesOf(cluster string, guest *api.GuestSpec, keys login.Keys, gateways []netip.Addr) (map[string][]byte, error) {
 	meta, metaErr := json.Marshal(map[string]string{
 		"instance-id": instanceID(cluster, guest.GetName(), keys), "local-hostname": guest.GetName(),
 	})
 	network, networkErr := json.Marshal(networkOf(guest))
-	user, userErr := userData(guest.GetCloudInit(), keys)
+	user, userErr := userData(guest.GetCloudInit(), keys, gateways)
 	return map[string][]byte{
 		"meta-data": meta, "network-config": network, "user-data": user, login.SeedFile: keys.Marshal(),
 	}, errors.Join(metaErr, networkErr, userErr)
@@ -62,64 +63,19 @@ func networkOf(guest *api.GuestSpec) network {
 	return n
 }
 
-// config is the cloud-config that lets the cluster's keys log in.
-type config struct {
-	MergeHow    string            `json:"merge_how"`
-	DisableRoot bool              `json:"disable_root"`
-	Users       []user            `json:"users"`
-	HostKeys    map[string]string `json:"ssh_keys"`
-	Files       []file            `json:"write_files"`
-}
-
-type user struct {
-	Name  string   `json:"name"`
-	Shell string   `json:"shell,omitempty"`
-	Sudo  string   `json:"sudo,omitempty"`
-	Keys  []string `json:"ssh_authorized_keys"`
-}
-
-type file struct {
-	Path        string `json:"path"`
-	Content     string `json:"content"`
-	Owner       string `json:"owner,omitempty"`
-	Permissions string `json:"permissions"`
-	Append      bool   `json:"append,omitempty"`
-	Defer       bool   `json:"defer,omitempty"` // until the owner exists
-}
-
-func configOf(c *api.CloudInit, keys login.Keys) config {
-	own, private := []string{keys.ClientPublic()}, string(keys.ClientPrivate())
-	all := slices.Concat(own, c.GetSshKeys())
-	cfg := config{
-		// Where the operator's user data has a value, too, it wins. Lists are joined, so ours are never lost.
-		MergeHow: "list(append)+dict(no_replace,recurse_list)+str()",
-		Users:    []user{{Name: "root", Keys: all}},
-		HostKeys: map[string]string{"ed25519_private": string(keys.HostPrivate()), "ed25519_public": keys.HostPublic()},
-		Files: []file{
-			{Path: "/etc/ssh/ssh_known_hosts", Content: "* " + keys.HostPublic() + "\n", Permissions: "0644", Append: true},
-			{Path: "/root/.ssh/id_ed25519", Content: private, Permissions: "0600"},
-		},
-	}
-	if name := keys.User; name != "root" {
-		cfg.Users = []user{
-			{Name: "root", Keys: own}, {Name: name, Shell: "/bin/bash", Sudo: "ALL=(ALL) NOPASSWD:ALL", Keys: all},
-		}
-		cfg.Files = append(cfg.Files, file{
-			Path: "/home/" + name + "/.ssh/id_ed25519", Content: private, Owner: name, Permissions: "0600", Defer: true,
-		})
-	}
-	return cfg
-}
-
-// userData returns a MIME archive with the parts of the operator's user data, and then our configuration.
-func userData(c *api.CloudInit, keys login.Keys) ([]byte, error) {
-	ours, err := json.Marshal(configOf(c, keys))
-	if err != nil {
-		return nil, err
-	}
-	parts, err := userdata.Parts(c.GetUserData())
+// userData returns a MIME archive with the handler, the parts of the operator's user data, and then our configuration.
+func userData(c *api.CloudInit, keys login.Keys, gateways []netip.Addr) ([]byte, error) {
+	own, err := userdata.Parts(c.GetUserData())
 	if err != nil {
 		return nil, fmt.Errorf("user data: %w", err)
 	}
-	return archiveOf(append(parts, userdata.Part{Body: "#cloud-config\n" + string(ours)}))
+	cfg := configOf(c, keys)
+	first, handlerErr := handlerParts(settings{
+		Keys: authorized(c, keys), Users: cfg.Users, HostKey: keys.HostPublic(), Gateways: gateways,
+	})
+	last, configErr := json.Marshal(cfg)
+	if err := errors.Join(handlerErr, configErr); err != nil {
+		return nil, err
+	}
+	return archiveOf(slices.Concat(first, own, []userdata.Part{{Body: "#cloud-config\n" + string(last)}}))
 }

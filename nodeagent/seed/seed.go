@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 
 	"github.com/kdomanski/iso9660"
@@ -22,14 +23,19 @@ const maxFileBytes = 1 << 20
 
 // Write creates the seed of a guest at path. It holds the private keys of the cluster, so only its owner can read it.
 func Write(path, cluster string, guest *api.GuestSpec, keys login.Keys) error {
-	if err := write(path, cluster, guest, keys); err != nil {
+	return WriteWithGateways(path, cluster, guest, keys, nil)
+}
+
+// WriteWithGateways is Write for a guest whose logins come from these addresses. Its sshd will not penalise them.
+func WriteWithGateways(path, cluster string, guest *api.GuestSpec, keys login.Keys, gateways []netip.Addr) error {
+	if err := write(path, cluster, guest, keys, gateways); err != nil {
 		return fmt.Errorf("make the seed for cloud-init: %w", err)
 	}
 	return nil
 }
 
-func write(path, cluster string, guest *api.GuestSpec, keys login.Keys) error {
-	files, err := filesOf(cluster, guest, keys)
+func write(path, cluster string, guest *api.GuestSpec, keys login.Keys, gateways []netip.Addr) error {
+	files, err := filesOf(cluster, guest, keys, gateways)
 	if err != nil {
 		return err
 	}

@@ -76,13 +76,15 @@ func TestWrite(t *testing.T) {
 		t.Errorf("network: %+v", n)
 	}
 	parts := partsOf(t, read("user-data"))
-	if len(parts) != 2 || parts[0] != script {
-		t.Fatalf("%d parts, the first is %q", len(parts), parts[0])
+	if len(parts) != 4 || parts[2] != script {
+		t.Fatalf("%d parts: %.80q", len(parts), parts)
 	}
-	var c config
-	check(t, json.Unmarshal([]byte(strings.TrimPrefix(parts[1], "#cloud-config\n")), &c))
-	if u := c.Users[1]; u.Name != "alice" || !slices.Equal(u.Keys, []string{keys.ClientPublic(), "ssh-ed25519 own"}) {
-		t.Errorf("user %+v", u)
+	var u user
+	c := config{Users: []any{new(string), &u}}
+	check(t, json.Unmarshal([]byte(strings.TrimPrefix(parts[3], "#cloud-config\n")), &c))
+	want := []string{keys.ClientPublic() + clusterMark, "ssh-ed25519 own" + givenMark}
+	if u.Name != "alice" || !slices.Equal(u.Keys, want) || !slices.Equal(c.Keys, want[:1]) {
+		t.Errorf("user %+v, keys of root %q", u, c.Keys)
 	}
 	if _, err := ReadFile(path, "vendor-data"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: %v", err)
@@ -115,14 +117,14 @@ func TestImageOf_KeepsFilesOfEverySize(t *testing.T) {
 }
 
 func TestUserData_HasThePartsOfAnArchive(t *testing.T) {
-	const own = "\nContent-Type: multipart/mixed; boundary=b\n\n--b\nContent-Type: text/cloud-config\nMerge-Type: list()\n" +
-		"\na: ü\n--b\n\n\n#!/bin/sh\n--b--\n"
-	archive, err := userData(&api.CloudInit{UserData: own}, login.Keys{User: "root", Secret: login.NewSecret()})
+	const own = "\nContent-Type: multipart/mixed; boundary=b\n\n--b\nContent-Type: text/cloud-config\n" +
+		"Merge-Type: list()\n\na: ü\n--b\n\n\n#!/bin/sh\n--b--\n"
+	archive, err := userData(&api.CloudInit{UserData: own}, login.Keys{User: "root", Secret: login.NewSecret()}, nil)
 	check(t, err)
 	parts := partsOf(t, archive)
-	if !slices.Equal(parts[:len(parts)-1], []string{"a: ü", "#!/bin/sh"}) ||
+	if !slices.Equal(parts[2:len(parts)-1], []string{"a: ü", "#!/bin/sh"}) ||
 		!bytes.Contains(archive, []byte("Content-Type: text/cloud-config\r\nMerge-Type: list()\r\n")) {
-		t.Errorf("parts %q in\n%s", parts, archive)
+		t.Errorf("parts %.80q in\n%.80s", parts, bytes.Split(archive, []byte("\n")))
 	}
 }
 

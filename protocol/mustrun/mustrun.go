@@ -43,7 +43,7 @@ const (
 	Slurm      Tier = "slurm"       // root, and slurmctld, slurmd, sbatch and munged in PATH
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
 	Cgroup     Tier = "cgroup"      // a writable cgroup2 file system, see CgroupDir
-	Tools      Tier = "tools"       // as, git, protoc and systemd-analyze in PATH
+	Tools      Tier = "tools"       // as, git, protoc, python3 and systemd-analyze in PATH
 	Site       Tier = "site"        // mmdebstrap, sfdisk, mformat, rpm, make and cc in PATH, to build machines and packages
 	SSH        Tier = "ssh"         // ssh, scp, sshd and rsync in PATH
 	Prometheus Tier = "prometheus"  // prometheus, promtool and curl in PATH

@@ -44,7 +44,7 @@ func probe(tier Tier) error {
 	case Libvirt:
 		return inPath("libvirtd", "virsh")
 	case Tools:
-		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "systemd-analyze")
+		return inPath("as", "debugfs", "git", "mke2fs", "protoc", "python3", "systemd-analyze")
 	case SSH:
 		return inPath("ssh", "scp", "sshd", "rsync")
 	case Prometheus:

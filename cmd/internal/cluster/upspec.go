@@ -14,6 +14,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/coordinator/spec"
+	"fermata/internal/userdata"
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
 )
@@ -122,6 +123,9 @@ func (f *upFlags) cloudInit() (c spec.CloudInit, err error) {
 	if f.userData != "" {
 		if c.UserData, err = readText("--user-data", f.userData); err != nil {
 			return c, err
+		}
+		if err := userdata.CheckHostKey(c.UserData); err != nil {
+			return c, app.Usagef("--user-data: %w", err)
 		}
 	}
 	for _, file := range f.sshKeys {
