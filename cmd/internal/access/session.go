@@ -96,7 +96,7 @@ func (s *Session) open(ctx context.Context, user string, heard func()) (err erro
 	case errors.Is(err, sshlogin.ErrRefused):
 		return fault.WithHint(fault.New(fault.Denied, "%w: %w", errNotSetUp, err),
 			"the key must be in that user's ~/.ssh/authorized_keys, where cloud-init puts it")
-	case s.callError() != nil:
+	case s.callError() != nil && fault.ClassOf(s.callError()) != fault.Unknown: // a busy sshd resets connections
 		return s.callError()
 	default:
 		return fault.WithHint(fault.New(fault.Unavailable, "%w: %w", errNotSetUp, err), s.seeConsole())
