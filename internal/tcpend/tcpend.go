@@ -23,16 +23,15 @@ const (
 	FlushPause = 5 * time.Millisecond
 )
 
-// Conn is a TCP connection. Until both directions have ended, Close resets it, and so does the end of the process.
+// Conn is a TCP connection. Until its output has ended, Close resets it, and so does the end of the process.
 //
 // Concurrency: safe for use by several goroutines.
 type Conn struct {
 	net.Conn // hides ReadFrom and WriteTo of tcp, which would bypass Read and Write
 	tcp      *net.TCPConn
 
-	mu                    sync.Mutex
-	broken                error // that the socket has reported; guarded by mu
-	readEnded, writeEnded bool  // guarded by mu
+	mu     sync.Mutex
+	broken error // that the socket has reported; guarded by mu
 }
 
 // New takes over a connection.
@@ -56,8 +55,6 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if c.broken != nil {
 		return n, c.failure("read", c.broken)
 	}
-	c.readEnded = true
-	c.disarm()
 	return n, err
 }
 
@@ -96,12 +93,10 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// CloseWrite ends the output in the ordinary way.
+// CloseWrite ends the output in the ordinary way. The kernel then delivers the rest even after Close. It still resets a
+// peer that goes on sending.
 func (c *Conn) CloseWrite() error {
-	c.mu.Lock()
-	c.writeEnded = true
-	c.disarm()
-	c.mu.Unlock()
+	_ = c.tcp.SetLinger(-1) // as in New
 	return c.tcp.CloseWrite()
 }
 
@@ -119,15 +114,6 @@ func (c *Conn) Flush(ctx context.Context) {
 		})
 		return done, err
 	})
-}
-
-// disarm lets the kernel deliver the rest after Close, once both directions have ended.
-//
-// Preconditions: mu is held.
-func (c *Conn) disarm() {
-	if c.readEnded && c.writeEnded {
-		_ = c.tcp.SetLinger(-1) // as in New
-	}
 }
 
 func (c *Conn) failure(op string, err error) error {

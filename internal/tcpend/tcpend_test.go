@@ -78,11 +78,8 @@ func TestClose_ResetsAfterFlushHasDeliveredAll(t *testing.T) {
 	must(t, <-closed)
 }
 
-func TestClose_DeliversTheRestOnceBothDirectionsHaveEnded(t *testing.T) {
+func TestClose_DeliversTheRestOnceTheOutputHasEnded(t *testing.T) {
 	c, peer := pair(t)
-	must(t, peer.CloseWrite())
-	_, err := io.ReadAll(c)
-	must(t, err)
 	written := fill(t, c)
 	must(t, errors.Join(c.CloseWrite(), c.Close()))
 	if got, err := io.Copy(io.Discard, peer); got != written || err != nil {

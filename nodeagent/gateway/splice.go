@@ -13,7 +13,7 @@ import (
 const spliceBytes = 32 << 10
 
 // end is one of the two connections that splice joins. Read returns io.EOF only at an ordinary end. Close resets the
-// connection, unless both directions have ended in that way.
+// connection, unless it has ended in that way.
 type end interface {
 	stream
 	// Flush returns when a reset would lose nothing that was written, or ctx ends.
