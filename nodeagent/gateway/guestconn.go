@@ -25,7 +25,10 @@ import (
 const (
 	loginProbe   = 5 * time.Second
 	outsideProbe = time.Minute
-	// outsidePatience is how long a guest may be silent on an idle connection that leads outside, or on a closed one.
+	// outsideSilence is how long a guest may be silent on a connection that leads outside. Its answers may be held
+	// until the next checkpoint.
+	outsideSilence = 24 * time.Hour
+	// outsidePatience is that time for a connection that is being opened, or has been closed.
 	outsidePatience = time.Hour
 )
 
@@ -41,14 +44,14 @@ type guestConn struct {
 
 // newGuestConn takes over an endpoint that has been connected. A login waits for a silent guest for ever.
 func newGuestConn(events *waiter.Queue, endpoint tcpip.Endpoint, login bool) *guestConn {
-	pause, probes := outsideProbe, int(outsidePatience/outsideProbe)
+	pause, limit := outsideProbe, tcpip.TCPUserTimeoutOption(outsideSilence)
 	if login {
-		pause, probes = loginProbe, math.MaxInt
+		pause, limit = loginProbe, 0
 	}
 	idle, interval := tcpip.KeepaliveIdleOption(pause), tcpip.KeepaliveIntervalOption(pause)
 	// TCP knows these options.
-	_, _ = endpoint.SetSockOpt(&idle), endpoint.SetSockOpt(&interval)
-	_ = endpoint.SetSockOptInt(tcpip.KeepaliveCountOption, probes)
+	_, _, _ = endpoint.SetSockOpt(&idle), endpoint.SetSockOpt(&interval), endpoint.SetSockOpt(&limit)
+	_ = endpoint.SetSockOptInt(tcpip.KeepaliveCountOption, math.MaxInt)
 	endpoint.SocketOptions().SetKeepAlive(true)
 	return &guestConn{TCPConn: gonet.NewTCPConn(events, endpoint), endpoint: endpoint}
 }

@@ -209,3 +209,28 @@ func TestProbes_LetALoginOutlastAnyPause(t *testing.T) {
 	wantPassage(t, idleGuest, idle)
 	wantPassage(t, typing, typingGuest)
 }
+
+func TestProbes_GiveUpAForwardedPortOnlyAfterADay(t *testing.T) {
+	clock := faketime.NewManualClock()
+	r := newClosedRig(t, clock)
+	idle, idleGuest := r.open((*rig).forwarded)
+	sending, sendingGuest := r.open((*rig).forwarded)
+	wantPassage(t, idle, idleGuest)
+	wantPassage(t, sending, sendingGuest)
+	r.paused.Store(true)
+	clock.Advance(3 * time.Hour) // as between two checkpoints, if the guest's answers are held
+	r.paused.Store(false)
+	wantPassage(t, idleGuest, idle)
+	wantPassage(t, sendingGuest, sending)
+
+	r.paused.Store(true)
+	_, err := io.WriteString(sending, "x")
+	must(t, err)
+	waittest.Until(t, patience, "the gateway to give up both", func() bool {
+		clock.Advance(time.Hour)
+		return r.stack.Stats().TCP.EstablishedTimedout.Value() == 2
+	})
+	if _, err := io.ReadAll(sending); !isReset(err) {
+		t.Errorf("read: %v, want a reset", err)
+	}
+}
