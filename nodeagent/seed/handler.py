@@ -154,6 +154,14 @@ def forget_earlier_clusters(machine: Machine, settings: Config, instance: str) -
         attempt(shutil.rmtree, machine.root + directory)
 
 
+def forget_once(machine: Machine, settings: Config, instance: str) -> None:
+    """Leaves homes alone at a reboot. By then they may be on a network, and have keys that their users have added."""
+    done = instance + "/fermata-forgotten"
+    if not os.path.exists(machine.root + done):
+        forget_earlier_clusters(machine, settings, instance)
+        machine.write(done, "")
+
+
 def names_in(value: Any) -> List[str]:
     """Returns the names in a value of groups, in each form that cloud-init accepts."""
     if isinstance(value, str):
@@ -182,6 +190,11 @@ def with_keys(entry: Config, keys: List[str]) -> Config:
     return entry
 
 
+def default_name(config: Config, image: Config) -> Any:
+    default = config.get("user") or {}
+    return default if isinstance(default, str) else default.get("name", image["default_user"])
+
+
 def admit_user(machine: Machine, config: Config, appended: List[Any], image: Config) -> None:
     """Fits the entries that the seed has appended to users to the operator's, and to the image."""
     ours = dict(appended[-1])
@@ -191,7 +204,7 @@ def admit_user(machine: Machine, config: Config, appended: List[Any], image: Con
         users = users[:-len(appended)] or entries_of(image["users"])
 
     default = config.get("user") or {}
-    is_default = name == (default if isinstance(default, str) else default.get("name", image["default_user"]))
+    is_default = name == default_name(config, image)
     if is_default and isinstance(default, dict) and default:
         config["user"] = with_keys(default, ours[KEYS])
     aliases, own = [name, "default"] if is_default else [name], []
@@ -222,6 +235,10 @@ def amend(machine: Machine, config: Config, settings: Config, image: Config) -> 
             config[KEYS] = others
     if settings["users"]:
         admit_user(machine, config, settings["users"], image)
+    login = settings["users"][-1]["name"] if settings["users"] else "root"
+    if config.get("password") and login == default_name(config, image):
+        # cloud-init lets that password expire, and sshd then runs no commands for the user.
+        config["chpasswd"] = dict({"expire": False}, **(config.get("chpasswd") or {}))
     if read_private((config.get("ssh_keys") or {}).get("ed25519_private") or "")[0] not in settings["host_key"].split():
         LOG.warning("fermata cannot log in: user data replaces the cluster's host key; remove ssh_keys.ed25519_private")
 
@@ -266,6 +283,6 @@ def handle_part(cloud: Any, content_type: str, _filename: Optional[str], payload
         received.update(json.loads(payload))
     elif content_type == "__end__":
         machine = Machine("")
-        attempt(forget_earlier_clusters, machine, received, cloud.paths.get_ipath())
+        attempt(forget_once, machine, received, cloud.paths.get_ipath())
         attempt(amend_file, machine, received, cloud)
         attempt(exempt_gateways, machine, received["gateways"])

@@ -85,7 +85,7 @@ func (b boot) files(t *testing.T) tree {
 	t.Helper()
 	files := tree{}
 	check(t, filepath.WalkDir(b.root, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
+		if err != nil || !d.Type().IsRegular() || d.Name() == "fermata-forgotten" {
 			return err
 		}
 		content, err := os.ReadFile(path)
@@ -119,6 +119,9 @@ func TestHandler_FitsTheUserToUserDataAndImage(t *testing.T) {
 		},
 		{user: "al", own: "users: default, x", want: "users: [default, x, {OURS}]"},
 		{user: "debian", own: "users: [{KEYS: [k]}]", want: "users: [{KEYS: [k, KEY]}, {OURS}]"},
+		{user: "debian", own: "password: x", want: "chpasswd: {expire: false}"},
+		{user: "debian", own: "{password: x, chpasswd: {expire: true}}", want: "chpasswd: {expire: true}"},
+		{user: "al", own: "password: x", want: "chpasswd: null"},
 		{user: "al", own: "user: {name: al, KEYS: [k]}", want: "user: {name: al, KEYS: [k, KEY]}"},
 	} {
 		b := newBoot(t, c.user, c.files)
@@ -206,6 +209,17 @@ func TestHandler_KeepsItsOwnKeysAtAReboot(t *testing.T) {
 	_, warnings := b.run(t, "")
 	if diff := cmp.Diff(before, b.files(t)) + warnings; diff != "" {
 		t.Errorf("(-before +after):\n%s", diff)
+	}
+}
+
+func TestHandler_KeepsKeysThatWereAddedBeforeAReboot(t *testing.T) {
+	const path = "/root/.ssh/authorized_keys"
+	b := newBoot(t, "root", tree{"/etc/passwd": passwd, path: ""})
+	b.run(t, "")
+	added := login.Keys{Secret: login.NewSecret()}.ClientPublic() + clusterMark + "\n"
+	check(t, os.WriteFile(b.root+path, []byte(added), 0o600))
+	if b.run(t, ""); b.files(t)[path] != added {
+		t.Errorf("the file has %q", b.files(t)[path])
 	}
 }
 
