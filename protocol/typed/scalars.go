@@ -95,6 +95,9 @@ func appendBlock(out, data []byte, parent, indent int) (_, rest []byte) {
 		if len(margin) < indent && !empty {
 			break
 		}
+		if !bytes.Equal(margin, blanks[:taken]) { // whatever has spoilt the margin has spoilt the text's indentation
+			margin, taken = plainBlanks(blanks), len(blanks)
+		}
 		out, data = append(append(out, margin...), whole[taken:]...), data[len(whole):]
 	}
 	return out, data

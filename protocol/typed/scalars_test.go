@@ -20,7 +20,7 @@ func TestYAML_RepairsOnlyTheIndentationOfLongValues(t *testing.T) {
 		{"a:_|_\n  b_: c,_d_\n  ^e%\n\n  _\nf:_g\n", "a: | \n  b_: c,_d_\n  ^e%\n\n  _\nf: g\n"},
 		{"a: |\n  ^b\n  c_\n", "a: |\n  ^b\n  c_\n"},
 		{"a: >-_#_x\r\n\r\n  b_\r\nc:_d\r\n", "a: >- #_x\r\n\r\n  b_\r\nc: d\r\n"},
-		{"a:\n__b: |\n_ _ c_:\n%_____d\n__e:_f\n", "a:\n  b: |\n    c_:\n    _d\n  e: f\n"},
+		{"a:\n__b: |\n_ _ c_:\n%_____d\n__e:_f\n", "a:\n  b: |\n    c_:\n     d\n  e: f\n"},
 		{"- a: &x !!str |+\n    b_\n  c:_d\n- |\n _e_\n-_f\n", "- a: &x !!str |+\n    b_\n  c: d\n- |\n _e_\n- f\n"},
 		{"- a: |1\n   __b\n   c_\n  d:_e\n", "- a: |1\n   __b\n   c_\n  d: e\n"},
 		{"\"a: b\":\n  |\n ^c_\nd:_e\n", "\"a: b\":\n  |\n ^c_\nd: e\n"},
