@@ -23,6 +23,7 @@ type execLine struct {
 	ours    []string // flags behind the command
 	// doubtful says that the user may have meant ours for the command, and would not see that it has lacked them.
 	doubtful bool
+	dashes   bool // were taken out of the command
 }
 
 // stopAtArguments makes c leave all words from its first argument on to readExecLine. Completion needs Cobra to go on.
@@ -48,7 +49,14 @@ func readExecLine(c *cobra.Command, args []string) (execLine, error) {
 	if len(words) == 0 {
 		return execLine{}, atLeast(2)(c, args[:1])
 	}
-	if flags.ArgsLenAtDash() >= 0 || slices.Contains(words, "--") {
+	if flags.ArgsLenAtDash() >= 0 {
+		return execLine{command: words}, nil
+	}
+	if i := slices.Index(words, "--"); i >= 0 {
+		// As in "ls -- -l". Behind a flag of the command, they would protect nothing from us.
+		if !slices.ContainsFunc(words[:i], func(word string) bool { return strings.HasPrefix(word, "-") }) {
+			return execLine{command: slices.Concat(words[:i], words[i+1:]), dashes: true}, nil
+		}
 		return execLine{command: words}, nil
 	}
 	for i := 1; i < len(words); i++ {
@@ -76,6 +84,9 @@ func (l *execLine) take(flags *pflag.FlagSet, names []string) error {
 // announce tells env, and the user if there is doubt, whose the words are.
 func (l *execLine) announce(env *app.Env) {
 	env.PassesOn(len(l.command), len(l.ours))
+	if l.dashes {
+		env.Notice("-- is taken for fermata itself; to pass it on, put -- before the command")
+	}
 	if l.doubtful {
 		env.Notice("%s is taken for fermata itself; to pass it on, put -- before the command",
 			text.Shown(strings.Join(l.ours, " ")))
