@@ -109,7 +109,7 @@ const keepFunction = `keep() {
 
 // superviseScript runs the command unless another supervisor was first. The command has its own process group, for
 // "kill 0". It writes to pipes, because "echo >/dev/stderr" would truncate a file. Processes that it leaves behind may
-// keep them open for five seconds.
+// keep them open for five seconds. That time is taken in many steps, so that it grows where keep is slow.
 const superviseScript = keepFunction + `state=$1; shift
 ln -s "$(cat /proc/sys/kernel/random/boot_id) $$" "$state/begun" || exit
 sync "$state"
@@ -118,7 +118,7 @@ keep stdout <"$state/out" & out=$!
 keep stderr <"$state/err" & err=$!
 setsid env "$@" >"$state/out" 2>"$state/err"
 status=$?
-{ trap 'kill $!; exit' TERM; sleep 5 & wait; kill "$out" "$err"; } & limit=$!
+{ turn=0; while [ $((turn += 1)) -le 50 ]; do sleep 0.1; done; kill "$out" "$err"; } & limit=$!
 wait "$out" "$err"
 kill "$limit"
 ln -s "$status" "$state/status" || { mkdir -p -m 700 "$spare" && ln -s "$status" "$spare/status"; }`

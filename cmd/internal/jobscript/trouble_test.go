@@ -112,6 +112,11 @@ func TestRun_ShowsAllOutputWhileTheDiskIsFull(t *testing.T) {
 	}
 }
 
+func TestRun_EndsAlthoughAProcessKeepsItsOutputOpen(t *testing.T) {
+	t.Parallel()
+	newRig(t, `{ `+waitsForGo+`; } & echo last`).finish(0, "last\n")
+}
+
 func TestRun_EndsIfCloudInitFailsOrNeverEnds(t *testing.T) {
 	const failed = `{"v1": {"errors": ["('scripts-user', RuntimeError('1 failures'))"]}}`
 	for name, c := range map[string]struct {
