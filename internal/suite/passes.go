@@ -14,7 +14,7 @@ import (
 var concurrent = []string{
 	"vmm/qemu/...", "cmd/internal/attempt", "coordinator/...", "nodeagent/...",
 	"cmd/internal/app", "cmd/internal/daemon", "cmd/internal/doctor", "cmd/internal/lab", "cmd/internal/progress",
-	"cmd/internal/remote", "vmm/nbd", "vmm/process", "vmm/qmp", "vmm/uffd", "vmm/vmmtest",
+	"cmd/internal/remote", "cmd/internal/results", "vmm/nbd", "vmm/process", "vmm/qmp", "vmm/uffd", "vmm/vmmtest",
 	"protocol/wait", "protocol/fault/faultgrpc", "protocol/identity", "protocol/client",
 	"imageio/basefile", "imageio/overlap", "imageio/packstore", "imageio/prune", "imageio/transfer", "imageio/tree",
 	"imageio/vfs/...", "internal/atomicfile", "internal/tcpend",
