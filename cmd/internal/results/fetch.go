@@ -238,9 +238,18 @@ func (f *fetcher) link(ctx context.Context, it item) {
 	first, known := f.linked[inodeOf(it)]
 	f.mu.Unlock()
 	if info, err := f.host.root.Lstat(first); known && err == nil {
-		s, err := f.host.spotFor(it, func(_ string, there fs.FileInfo) bool { return os.SameFile(info, there) })
+		s, err := f.host.spotFor(it, func(name string, there fs.FileInfo) bool {
+			if os.SameFile(info, there) {
+				return true
+			}
+			if f.host.claim(name, it) == ownerOf(it) && f.host.mayReplace(it, name, spot{name: name, there: there}) == nil {
+				return false // a link is better than an equal file
+			}
+			c, err := contentOf(ctx, f.in, it.path)
+			return err == nil && f.host.holds(c)(name, there)
+		})
 		switch {
-		case err != nil || s.why != "": // the content may still be the same
+		case err != nil:
 		case s.same:
 			f.host.adopt(it, s)
 			f.ended(it, s, nil)

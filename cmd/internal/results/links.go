@@ -113,6 +113,7 @@ func (s *survey) staysLink(l link) bool {
 	}
 	_, inProc := below("/proc", l.end)
 	_, inSys := below("/sys", l.end)
+	turnsBack := strings.Contains(strings.TrimLeft(l.raw, "./")+"/", "/../") // perhaps behind a link that leads out
 	switch {
 	case l.end == "" || inProc || inSys:
 		s.keepLink(l, same, !inside)
@@ -120,7 +121,7 @@ func (s *survey) staysLink(l link) bool {
 		return false
 	case endsInside && !inside:
 		s.keepLink(l, relative(l.name, name), false)
-	case endsInside, inside && len(s.cfg.Out) == 0 && path.Clean(l.raw) == l.raw: // another link leads on
+	case endsInside, inside && len(s.cfg.Out) == 0 && !turnsBack: // another link leads on
 		s.keepLink(l, same, false)
 	default:
 		return false

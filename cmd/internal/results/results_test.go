@@ -55,6 +55,9 @@ var stories = map[string]story{
 	"inputs have two names": {
 		before: "echo 0 >a; ln a b", in: "a b", g1: "echo 1 >a; echo 2 >b", tree: "a=1 b=2",
 	},
+	"guests agree on a file with two names": {
+		g1: "echo 1 | tee a b", g2: "echo 1 >a; ln a b", tree: "a=1 b=1",
+	},
 	"nothing is deleted": {
 		before: "mkdir d; echo 0 | tee d/a f gone own", in: "d f gone",
 		g1:      "rm -r d f gone; echo 1 >d; mkdir f; echo 1 >f/x; ln -s /absent own",
@@ -68,9 +71,9 @@ var stories = map[string]story{
 	"links bring what the script has written": {
 		before: "mkdir ../image; echo old >../image/old",
 		g1: `mkdir ~/s ~/s/d; echo 1 >~/s/f; echo 2 >~/s/d/f; touch -d 2001-01-01 ~/s/f; echo 3 >~/image/new
-			ln -s ~/s/f file; ln -s file chain; ln -s ../../s/d dir; ln -s ~/s/d ~/s/d/self; ln -s ../f ~/s/d/up
+			ln -s ~/s/f file; ln -s ./file chain; ln -s ../../s/d dir; ln -s ~/s/d ~/s/d/self; ln -s ../f ~/s/d/up
 			ln -s ~/image/old old; ln -s ~/image mixed; ln -s "$PWD/file" absolute`,
-		tree:    "absolute->~/host/file chain->file dir/f=2 dir/self->. dir/up=1 file=1 mixed/new=3 old->~/image/old",
+		tree:    "absolute->~/host/file chain->./file dir/f=2 dir/self->. dir/up=1 file=1 mixed/new=3 old->~/image/old",
 		notices: "stay links: old",
 	},
 	"a link leads to too much": {
