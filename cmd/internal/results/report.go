@@ -25,10 +25,9 @@ type Report struct {
 	Kept    []Kept   // what is aside
 	Missing []string // the patterns that match in no guest
 
-	Skipped  []string // pipes, sockets and devices
-	Leaving  []string // links that lead out of the working directory, and have brought nothing
-	Rebooted []string // guests
-	Removed  []string // guests whose working directory is gone
+	Skipped []string // pipes, sockets and devices
+	Leaving []string // links that lead out of the working directory, and have brought nothing
+	Removed []string // guests whose working directory is gone
 }
 
 // Left is a result that could not be copied.
@@ -45,7 +44,7 @@ func (r *Report) add(o Report) {
 	r.Files, r.Bytes = r.Files+o.Files, r.Bytes+o.Bytes
 	r.Left, r.Kept = append(r.Left, o.Left...), append(r.Kept, o.Kept...)
 	r.Skipped, r.Leaving = append(r.Skipped, o.Skipped...), append(r.Leaving, o.Leaving...)
-	r.Rebooted, r.Removed = append(r.Rebooted, o.Rebooted...), append(r.Removed, o.Removed...)
+	r.Removed = append(r.Removed, o.Removed...)
 }
 
 // outcome is a Report to which several goroutines add files.
@@ -82,9 +81,6 @@ func (o *outcome) ended(it item, s spot, err error) {
 
 // Notices returns what the user should know, apart from the numbers and the patterns.
 func (r Report) Notices() (lines []string) {
-	for _, guest := range r.Rebooted {
-		lines = append(lines, "guest "+guest+" has rebooted while the script ran, so it may have lost results")
-	}
 	if len(r.Removed) > 0 {
 		lines = append(lines, "the working directory is gone in these guests: "+Names(r.Removed))
 	}

@@ -114,6 +114,10 @@ var stories = map[string]story{
 	"a guest has lost its listing": {
 		g2: "echo 2 >b; rm -r ../.state", tree: "b=2", notices: "left behind: results of guest g2: its list of the inputs",
 	},
+	"a guest has rebooted": {
+		g2:   "echo 2 >b; sed -i '1s/^/earlier-boot-/' ../.state/g2",
+		tree: "b=2", notices: "left behind: results of guest g2: it has rebooted",
+	},
 	"a guest has lost its directory": {
 		g1: "rmdir ../job", g2: "echo 2 >b", tree: "b=2", notices: "gone in these guests: g1",
 	},

@@ -169,7 +169,7 @@ func (s *survey) locate(ctx context.Context) error {
 		s.staged = staged{} // so everything counts as a result
 		s.outcome.leave(s.Name, "", err)
 	} else if s.staged.clock.boot != now.boot {
-		s.outcome.Rebooted = []string{s.Name}
+		s.outcome.leave(s.Name, "", fault.New(fault.Invalid, "it has rebooted since staging, and may have lost some"))
 	}
 	s.since = s.staged.writtenSince(now)
 	return nil
