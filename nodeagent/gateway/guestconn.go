@@ -108,7 +108,8 @@ func (c *guestConn) CloseWrite() error {
 
 // Flush implements end. Nothing may be written afterwards.
 func (c *guestConn) Flush(ctx context.Context) {
-	// The stack does not tell how much is unacknowledged. But a buffer of one byte has room only when it is empty.
+	// gVisor has no call that returns the unacknowledged bytes. So Flush shrinks the send buffer to one byte, and
+	// the endpoint becomes writable only when the guest has acknowledged everything.
 	c.endpoint.SocketOptions().SetSendBufferSize(1, true)
 	_ = wait.Until(ctx, tcpend.FlushPause, func() (bool, error) { // fails only if ctx ends
 		switch c.state() {
