@@ -17,6 +17,7 @@
 //     allow?
 //   - Unrecorded: Do guests on bridges get a barrier, and no frame twice?
 //   - Branch: Do branches share their memory, and never see each other's writes?
+//   - Logins: Do programs and logins go on after a restart elsewhere? Does a saved image have cached files?
 //   - Clock: Do clocks continue after a rollback, unless --step-clock is given?
 //   - Adoption: Can guests of a script or of libvirt be adopted, released and restored without noticing?
 //   - DiskOracle -disk-cuts 200: Do memory and disks equal a copy made during the pause, on ext4, xfs and

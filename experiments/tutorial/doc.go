@@ -1,6 +1,6 @@
-// Package tutorial has only tests. They run the commands of docs/tutorial.md in a lab, with a cloud image that they
-// build as vendors do, and with the real ssh and rsync.
+// Package tutorial has only a long test. It runs the commands of docs/tutorial.md in a lab, with a cloud image that it
+// builds as vendors do, and with the real ssh and rsync. Then it boots the tutorial's saved image under UEFI, with a
+// user and user data.
 //
-// With -again, the tutorial's saved image boots, too, under UEFI and with a user and user data. TestLong_SavedImage
-// does that without the tutorial.
+// TestLogins in experiments/trials asks the same of a small guest without cloud-init.
 package tutorial

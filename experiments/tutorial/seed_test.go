@@ -4,21 +4,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"testing"
 
 	"fermata/protocol/mustrun"
 )
-
-// TestLong_SavedImage gives seeds to the real cloud-init: one on a new image, and one with user data on the image that
-// is saved from that guest. It takes about 5 minutes.
-func TestLong_SavedImage(t *testing.T) {
-	term := newTerminal(t)
-	term.run("fermata image add debian debian-12-genericcloud-amd64.qcow2")
-	term.run("fermata up sim --image debian --memory 512MiB")
-	checkAccounts(term)
-	term.run("fermata ssh sim/g1 touch /opt/solver; fermata image save solver sim/g1")
-	bootAgain(term)
-}
 
 // complaints is a command that prints the warnings of cloud-init, or "no warning".
 const complaints = `sudo grep -A3 -e WARNING -e Traceback /var/log/cloud-init.log || echo no warning`

@@ -3,7 +3,6 @@ package tutorial
 import (
 	"bytes"
 	"context"
-	"flag"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,8 +16,6 @@ import (
 	"fermata/experiments/labrun"
 	"fermata/protocol/mustrun"
 )
-
-var again = flag.Bool("again", false, "also boot the saved image, under UEFI")
 
 // commandBudget limits one command. It is longer than the time for which "up" waits.
 const commandBudget = 12 * time.Minute
@@ -90,7 +87,9 @@ func newTerminal(t *testing.T) terminal {
 	return term
 }
 
-func TestTutorial(t *testing.T) {
+// TestLong_Tutorial runs the commands of the tutorial, and then boots the image that they save. It takes about 10
+// minutes.
+func TestLong_Tutorial(t *testing.T) {
 	term := newTerminal(t)
 	page, err := os.ReadFile("../../docs/tutorial.md")
 	term.check(err)
@@ -138,7 +137,5 @@ func TestTutorial(t *testing.T) {
 	for start := range checks {
 		t.Errorf("the tutorial has no command %s", start)
 	}
-	if *again {
-		bootAgain(term)
-	}
+	bootAgain(term)
 }

@@ -64,7 +64,7 @@ var alone = []string{"experiments/demo"}
 // first, so that none runs alone at the end.
 var order = []string{
 	"vmm/qemu", "imageio/...", "cmd/...", "protocol/...", "vmm/...", "nodeagent/...",
-	"experiments/tutorial", "experiments/walk", "experiments/compat", "experiments/slurm", "experiments/nodes", "./...",
+	"experiments/walk", "experiments/compat", "experiments/slurm", "experiments/nodes", "./...",
 }
 
 // matching returns the directories that match a pattern, in the order of the patterns, and the others.

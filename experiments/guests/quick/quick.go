@@ -29,6 +29,7 @@ type Image struct {
 	Name     string            // its file is NAME.img
 	Programs []Program         // are compiled
 	Files    map[string]string // are copied: the host's paths by those in the guest
+	MPI      bool              // it also has the content of initrd.img: Open MPI, rsh and jacobi
 }
 
 // Program is a Go program that becomes /bin/NAME.
@@ -41,10 +42,21 @@ func Register() Image {
 	return Image{Name: "register", Programs: []Program{{Name: "register", Package: "fermata/experiments/faults/register"}}}
 }
 
+// Guest returns the keys of a specification that make a guest boot the image, which Build has written to dir. They are
+// the content of a YAML mapping in flow style. The guest needs a network lan with a gateway.
+func (im Image) Guest(dir string) string {
+	return fmt.Sprintf("accel: tcg, kernel: %q, initrd: %q, cmdline: %q, nics: [{network: lan}], "+
+		"disks: [{name: data, path: %q, format: raw, no_flush: true}]",
+		filepath.Join(dir, "vmlinuz"), filepath.Join(dir, im.Name+".img"), guests.Console, filepath.Join(dir, "ext4.raw"))
+}
+
 // Build writes images to dir, with the kernel vmlinuz and the empty file system ext4.raw. It keeps an existing
 // ext4.raw, which checkpoints may depend on. guestDir has the results of "make guests".
 func Build(ctx context.Context, guestDir, dir string, images ...Image) (err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	if guestDir, err = filepath.Abs(guestDir); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -56,7 +68,7 @@ func Build(ctx context.Context, guestDir, dir string, images ...Image) (err erro
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 
-	kernel, base := guests.DiskImageFiles(guestDir)
+	kernel, _ := guests.DiskImageFiles(guestDir)
 	made := []string{"vmlinuz"}
 	if err := copyFile(kernel, filepath.Join(work, "vmlinuz")); err != nil {
 		return err
@@ -71,7 +83,7 @@ func Build(ctx context.Context, guestDir, dir string, images ...Image) (err erro
 	}
 	for _, im := range images {
 		made = append(made, im.Name+".img")
-		if err := im.write(ctx, base, filepath.Join(work, im.Name)); err != nil {
+		if err := im.write(ctx, guestDir, filepath.Join(work, im.Name)); err != nil {
 			return fmt.Errorf("build image %s: %w", im.Name, err)
 		}
 	}
@@ -83,12 +95,25 @@ func Build(ctx context.Context, guestDir, dir string, images ...Image) (err erro
 	return nil
 }
 
-// appendArchive appends the working directory to the RAM disk $1. The kernel unpacks one archive over the other, and
-// each must begin at a multiple of four bytes (Documentation/driver-api/early-userspace/buffer-format.rst).
-const appendArchive = `truncate -s %4 "$1"; find . | cpio --quiet -o -H newc -R 0:0 >>"$1"`
+// joinArchives makes the RAM disk $1 of its other arguments and the working directory. The kernel unpacks one archive
+// over the other, and each must begin at a multiple of four bytes
+// (Documentation/driver-api/early-userspace/buffer-format.rst).
+const joinArchives = `disk=$1; shift
+for archive; do cat "$archive" >>"$disk"; truncate -s %4 "$disk"; done
+find . | cpio --quiet -o -H newc -R 0:0 >>"$disk"`
+
+// bases returns the archives over which the image's own files are unpacked.
+func (im Image) bases(guestDir string) []string {
+	_, withMPI := guests.ImageFiles(guestDir)
+	_, withDisks := guests.DiskImageFiles(guestDir)
+	if im.MPI {
+		return []string{withMPI, withDisks}
+	}
+	return []string{withDisks}
+}
 
 // write collects the image's files in the new directory root, and writes root.img.
-func (im Image) write(ctx context.Context, base, root string) error {
+func (im Image) write(ctx context.Context, guestDir, root string) error {
 	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil {
 		return err
 	}
@@ -108,10 +133,8 @@ func (im Image) write(ctx context.Context, base, root string) error {
 			return err
 		}
 	}
-	if err := copyFile(base, root+".img"); err != nil {
-		return err
-	}
-	_, err := deb.Output(ctx, root, "sh", "-ec", appendArchive, "sh", root+".img")
+	args := append([]string{"-ec", joinArchives, "sh", root + ".img"}, im.bases(guestDir)...)
+	_, err := deb.Output(ctx, root, "sh", args...)
 	return err
 }
 

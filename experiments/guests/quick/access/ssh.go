@@ -9,12 +9,13 @@ import (
 	"os/exec"
 	"syscall"
 
+	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
 
 	"fermata/protocol/login"
 )
 
-// serve lets the cluster's key run commands, as the user of this process. It offers no terminals and no subsystems.
+// serve lets the cluster's key run commands and copy files, as the user of this process. It offers no terminals.
 func serve(listener net.Listener, keys login.Keys) error {
 	known := keys.Client().PublicKey().Marshal()
 	config := &ssh.ServerConfig{
@@ -52,7 +53,7 @@ func serveLogin(conn net.Conn, config *ssh.ServerConfig) {
 	}
 }
 
-// serveSession serves the requests "exec" and "signal" of RFC 4254. Any signal becomes SIGTERM.
+// serveSession serves the requests "exec", "subsystem" and "signal" of RFC 4254. Any signal becomes SIGTERM.
 func serveSession(channel ssh.Channel, requests <-chan *ssh.Request) {
 	var cmd *exec.Cmd
 	for request := range requests {
@@ -68,11 +69,21 @@ func serveSession(channel ssh.Channel, requests <-chan *ssh.Request) {
 			if err == nil {
 				go finish(channel, cmd)
 			}
+		case valid && request.Type == "subsystem" && payload.Text == "sftp" && cmd == nil:
+			_ = request.Reply(true, nil)
+			go serveFiles(channel)
 		case valid && request.Type == "signal" && cmd != nil:
 			_ = request.Reply(syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) == nil, nil)
 		default:
 			_ = request.Reply(false, nil)
 		}
+	}
+}
+
+func serveFiles(channel ssh.Channel) {
+	defer channel.Close()
+	if server, err := sftp.NewServer(channel); err == nil {
+		_ = server.Serve() // the client reports it
 	}
 }
 
