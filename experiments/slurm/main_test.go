@@ -8,10 +8,15 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-func TestRun_Quick(t *testing.T) {
+func TestRun_Quick(t *testing.T) { wantNoFindings(t, "-quick") }
+
+// TestLong_JobResults requeues an MPI job while it computes, and while it copies its results. It takes about 3 minutes.
+func TestLong_JobResults(t *testing.T) { wantNoFindings(t, "-scenarios=results") }
+
+func wantNoFindings(t *testing.T, choice string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.FUSE, mustrun.Slurm, mustrun.Etcd, mustrun.GuestImage)
 	var out bytes.Buffer
-	if err := run(t.Context(), []string{"-quick", "-o", "json", "-guest-dir", mustrun.GuestDir(t), "-configs", "../../configs"}, &out, t.Output()); err != nil {
+	if err := run(t.Context(), []string{choice, "-o", "json", "-guest-dir", mustrun.GuestDir(t), "-configs", "../../configs"}, &out, t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	doc, err := result.Decode[row](&out)

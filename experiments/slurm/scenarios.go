@@ -45,6 +45,7 @@ var scenarios = []scenario{
 	{"pbs", false, pbs},
 	{"lsf", false, lsf},
 	{"doctor", false, doctor},
+	{"results", true, results},
 	{"array", true, array},
 	{"preemption", true, preemption},
 	{"drain", true, drain},
