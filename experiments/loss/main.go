@@ -32,6 +32,7 @@ type options struct {
 	n        int
 	arms     []arm
 	alone    time.Duration // how long guests send in addition to the time that checkpoints take
+	doubled  int           // how often perCheckpoint has been doubled for a busy machine
 	rate     int
 	nodes    int
 	guests   int
@@ -274,5 +275,5 @@ func (o options) budget(a arm) time.Duration {
 	if a == alone {
 		return o.alone
 	}
-	return (time.Duration(o.n)*perCheckpoint + 4*settled + o.alone + time.Second - 1).Truncate(time.Second)
+	return (time.Duration(o.n)*perCheckpoint<<o.doubled + 4*settled + o.alone + time.Second - 1).Truncate(time.Second)
 }

@@ -41,8 +41,23 @@ type work struct {
 	warmMS                result.Sample // see row.WarmMS
 }
 
-// measure runs one arm and returns its rows.
-func measure(ctx context.Context, o options, a arm, note func(string, ...any)) (_ []row, err error) {
+// errEarlyEnd marks a run that says nothing about its last checkpoints.
+var errEarlyEnd = errors.New("stopped sending before the last checkpoint")
+
+// measure runs one arm and returns its rows. If the checkpoints take longer than the guests send, it tries again with
+// guests that send for longer.
+func measure(ctx context.Context, o options, a arm, note func(string, ...any)) ([]row, error) {
+	const mostDoubled = 3
+	for ; ; o.doubled++ {
+		rows, err := measureOnce(ctx, o, a, note)
+		if !errors.Is(err, errEarlyEnd) || o.doubled == mostDoubled {
+			return rows, err
+		}
+		note("%v; trying again", err)
+	}
+}
+
+func measureOnce(ctx context.Context, o options, a arm, note func(string, ...any)) (_ []row, err error) {
 	note("%s: booting %d guests on %d nodes", a, o.guests, o.nodes)
 	lab, err := labrun.NewScratch(ctx, o.scratch, name, o.nodes)
 	if err != nil {
@@ -128,7 +143,8 @@ func trouble(ctx context.Context, lab *labrun.Scratch, o options, a arm) (done w
 	}
 	for guest, console := range all {
 		if p := labrun.LastCanary(console).Phase; p != "" && p != "send" {
-			return done, fmt.Errorf("guest %s stopped sending before the last checkpoint, because checkpoints took longer than %s on average", guest, perCheckpoint)
+			return done, fmt.Errorf("guest %s %w, because checkpoints took longer than %s on average",
+				guest, errEarlyEnd, perCheckpoint<<o.doubled)
 		}
 	}
 	return done, nil
