@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -65,7 +66,33 @@ func (s *script) addFlags(c *cobra.Command) {
 	f.BoolVar(&s.FollowLinks, "follow-links", false, "copy the content of links among the inputs")
 	f.StringSliceVar(&s.SkipGuests, "skip-guest", nil, "`GUEST` whose results are not needed")
 	f.StringVar(&s.linkLimit, "link-limit", "10GiB", "`SIZE` that a link may bring back")
+	f.VarPF(&helpFlag{flags: f}, "help", "h", "help for "+c.Name()).NoOptDefVal = "true"
 }
+
+// helpFlag counts only if no word could be a command that lacks its dashes. Otherwise "run c.yaml ./solve.sh -h" would
+// be a job that does nothing, and succeeds.
+type helpFlag struct {
+	flags *pflag.FlagSet
+	given bool
+}
+
+// Set implements pflag.Value.
+func (h *helpFlag) Set(value string) (err error) {
+	h.given, err = typed.Bool(value)
+	return err
+}
+
+// String implements pflag.Value.
+func (h *helpFlag) String() string {
+	words := h.flags.ArgsLenAtDash()
+	if words < 0 {
+		words = h.flags.NArg()
+	}
+	return strconv.FormatBool(h.given && words <= 1)
+}
+
+// Type implements pflag.Value.
+func (*helpFlag) Type() string { return "bool" }
 
 // takeArguments checks the arguments of a command that runs a job, and keeps those after the dashes.
 func (s *script) takeArguments(c *cobra.Command, args []string) error {
@@ -84,7 +111,11 @@ func (s *script) takeArguments(c *cobra.Command, args []string) error {
 		}
 	}
 	s.again = func(key string) string { return lineWithKey(c, key, args, s.Command) }
-	return verb.Names("SPECIFICATION")(c, args)
+	err := verb.Names("SPECIFICATION")(c, args)
+	if len(args) > 1 {
+		return fault.WithHint(err, "put -- before a command")
+	}
+	return err
 }
 
 // lineWithKey returns the command line of c for another job, which continues the cluster of a key.

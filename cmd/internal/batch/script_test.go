@@ -22,6 +22,8 @@ func TestScript_Arguments(t *testing.T) {
 		{"c.yaml --", two, "COMMAND is missing"},
 		{"c.yaml --in data", two, "--in needs a COMMAND"},
 		{"c.yaml ./solve.sh", two, "unexpected argument"},
+		{"c.yaml ./solve.sh -h", two, "put -- before a command"},
+		{"c.yaml --in data -h", two, "[] [] [] <nil>"},
 		{"c.yaml --env 1=2 -- true", two, "want NAME"},
 		{"c.yaml -- ./absent.sh", two, "no such file"},
 		{"c.yaml --skip-guest b -- true", two, "no such guest"},
