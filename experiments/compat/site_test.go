@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"fermata/experiments/labrun"
+	"fermata/protocol/wait"
 )
 
 // patience bounds each command, and each wait for a daemon or a guest.
@@ -214,8 +215,10 @@ func (s *site) end(memory string) {
 	must(s.t, os.RemoveAll(memory))
 }
 
-// until waits for a condition. It looks less often than waittest.Until, because each look starts a process.
+// until waits for a condition. It looks seldom, because each look starts processes, which slow the guests down.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	must(t, labrun.Poll(t.Context(), patience, what, func() (bool, error) { return holds(), nil }))
+	ctx, cancel := context.WithTimeoutCause(t.Context(), patience, fmt.Errorf("waited %s for %s", patience, what))
+	defer cancel()
+	must(t, wait.Backoff(ctx, 250*time.Millisecond, time.Second, func() (bool, error) { return holds(), nil }))
 }

@@ -111,7 +111,7 @@ const lenient = "policies: {pause_budget: 1m, skew_budget: 1m}"
 
 func (s *site) startWorkers(guestDir string) {
 	s.t.Helper()
-	kernel, initrd := guests.ImageFiles(guestDir)
+	kernel, initrd := guests.SmallImageFiles(guestDir)
 	work := guests.Cluster{
 		Count: 2, Work: guests.RunCanary | guests.RunDirty,
 		Canary: guests.Canary{Rate: 10, SizeBytes: 200, Length: time.Hour}, Writer: guests.Writer{MiB: 1, Rate: 0.5},
