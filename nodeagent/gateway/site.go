@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -19,6 +20,11 @@ type Site struct {
 	NATAllow       []string // destinations, for ParseRule; none: NAT is off
 	NATForJobs     bool     // the clusters of batch jobs may use NAT, too
 	ForwardAddress string   // at which forwarded ports listen. Default: 127.0.0.1
+
+	// NATNamespace is the network namespace in which gateways with NAT run. They connect from there, ask its name
+	// servers, and protect its addresses. Forwarded ports stay on the node. Default: the agent's
+	NATNamespace *os.File
+	InLab        bool // the flags of a lab decide about NAT, and agent.yaml does not
 }
 
 // Validate reports all problems at once.

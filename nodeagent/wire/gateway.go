@@ -21,6 +21,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/subnet"
+	"fermata/protocol/thread"
 	"fermata/protocol/wait"
 )
 
@@ -71,6 +72,9 @@ func (w *Wire) GatewaysOf(req *api.CreateGuestsRequest) ([]subnet.Network, error
 	ofJob := slices.ContainsFunc(req.GetGuests(), func(g *api.GuestSpec) bool { return g.GetJob() != nil })
 	for _, n := range networks {
 		switch site := w.Gateways.Site; {
+		case n.NAT && len(site.NATAllow) == 0 && site.InLab:
+			return nil, fault.WithHint(fault.New(fault.Denied, "network %s asks for nat, but the lab has none", n.Name),
+				"end the lab, and start it again with fermata lab --nat")
 		case n.NAT && len(site.NATAllow) == 0:
 			return nil, fault.New(fault.Denied, "network %s asks for nat, but the agent.yaml of node %s has no nat_allow",
 				n.Name, w.Host.Node)
@@ -220,7 +224,11 @@ func (w *Wire) startGateway(ctx context.Context, rec journal.Cluster, n subnet.N
 	// the gateways of an older one.
 	settings, own := w.gatewaySettings(n), func(o subnet.Network) bool { return o.Name == n.Name }
 	settings.Others = slices.DeleteFunc(slices.Clone(rec.Gateways), own)
-	return gateway.Start(rec.Name+"/"+n.Name, settings, files)
+	start := func() error { return gateway.Start(rec.Name+"/"+n.Name, settings, files) }
+	if ns := w.Gateways.Site.NATNamespace; n.NAT && ns != nil {
+		return thread.InNetwork(int(ns.Fd()), start)
+	}
+	return start()
 }
 
 func (w *Wire) listenForAgent(rec journal.Cluster, n subnet.Network) (f *os.File, err error) {

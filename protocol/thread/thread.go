@@ -2,6 +2,7 @@
 package thread
 
 import (
+	"fmt"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -24,4 +25,15 @@ func Throwaway(do func() error) error {
 		done <- do()
 	}()
 	return <-done
+}
+
+// InNetwork runs do in the network namespace that the descriptor ns refers to. The sockets and processes that do
+// creates belong to that namespace (clone(2)), but the goroutines that it starts do not.
+func InNetwork(ns int, do func() error) error {
+	return Throwaway(func() error {
+		if err := unix.Setns(ns, unix.CLONE_NEWNET); err != nil {
+			return fmt.Errorf("enter network namespace: %w", err)
+		}
+		return do()
+	})
 }
