@@ -11,6 +11,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/lab"
 	"fermata/cmd/internal/monitor"
 	"fermata/imageio/repository"
 	"fermata/internal/daemonlog"
@@ -101,6 +102,9 @@ when the node has neither an agent nor a guest.`,
 			daemonlog.Style{Level: log.level, JSON: log.json}.Apply(logger)
 			cfg, err := agentConfig(f, logger)
 			if err != nil {
+				return err
+			}
+			if cfg.Gateway, err = lab.GatewaySite(cfg.Gateway); err != nil {
 				return err
 			}
 			if err := env.DropInherited(); err != nil {

@@ -48,10 +48,20 @@ FERMATA_LAB=DIR.
 bridges to one network. A specification can use it as an uplink or a bridge.
 --encrypt creates DIR/repository.key if it does not exist.
 
+With --nat, networks may have NAT, as with "fermata up --nat", also in batch
+jobs. Their guests reach all machines that this command can reach, and get its
+DNS answers. This machine gets no new device, route or firewall rule.
+
+--nat-allow lists the only IPv4 addresses and subnets that guests reach, each
+with an optional :PORT. This machine's own addresses and link-local ones need an
+entry for that single address. Guests never reach its loopback or the lab's
+daemons.
+
 With several coordinators, the lab runs three etcd members, for which it needs
 the program etcd. A silent leader is then replaced after half of --lease.`,
 		Example: `  fermata lab --dir /tmp/lab --nodes 3
-  FERMATA_LAB=/tmp/lab fermata node list`,
+  FERMATA_LAB=/tmp/lab fermata node list
+  fermata lab --dir /tmp/lab --nat --nat-allow 0.0.0.0/0:443,192.0.2.1:3128`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := errors.Join(givenLabSizes(cmd), app.Usage(lab.Check(cfg))); err != nil {
@@ -62,6 +72,11 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 				return fmt.Errorf("--web-port: %w", err)
 			} else if err != nil {
 				env.Notice("warning: the lab has no web page: %v", err)
+			}
+			if cfg.NAT {
+				if cfg.Outside, err = lab.OpenOutside(); err != nil {
+					return fault.Wrap(fault.Denied, err, "--nat")
+				}
 			}
 			// This replaces the process. The code below runs only in the new one.
 			if err := lab.EnterNamespace(); err != nil {
@@ -100,6 +115,8 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.StringVar(&cfg.Repository, "repository", "", "`path` of the repository (default DIR/repository)")
 	f.StringSliceVar(&cfg.Etcd, "etcd", nil, "use an external etcd at these `endpoints`")
 	f.StringSliceVar(&cfg.Bridges, "bridge", nil, "`names` of bridges to create on every node")
+	f.BoolVar(&cfg.NAT, "nat", false, "allow NAT to other machines")
+	f.StringSliceVar(&cfg.NATAllow, "nat-allow", nil, "`subnets` that NAT leads to (default 0.0.0.0/0)")
 	f.DurationVar(&cfg.Lease, "lease", 0, "`time` until a silent node is lost (default 10s)")
 	f.BoolVar(&cfg.FabricPlaintext, "fabric-plaintext", false, "connect the nodes without TLS")
 	f.BoolVar(&cfg.NoPacing, "no-pacing", false, "store checkpoints without yielding to guests")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -91,8 +92,7 @@ func (l *lab) startCoordinator(i int, ns *netns.NsHandle) (*daemon, error) {
 	if err := writeSettings(config, s); err != nil {
 		return nil, err
 	}
-	return start(filepath.Base(dir), ns, l.cfg.Exe,
-		l.cfg.withLogFlags("coordinator", "--config", config),
+	return start(filepath.Base(dir), ns, l.cfg.command("coordinator", "--config", config),
 		filepath.Join(dir, "coordinator.log"), filepath.Join(dir, "coordinator.pid"))
 }
 
@@ -110,9 +110,9 @@ func (l *lab) startEtcd(i int) (*daemon, error) {
 		members = append(members, filepath.Base(l.layout.etcdMember(m))+"="+etcdURL(portEtcdPeer, m))
 	}
 	client, peer := etcdURL(portEtcd, i), etcdURL(portEtcdPeer, i)
-	return start("etcd member "+filepath.Base(dir), nil, etcdProgram, []string{
+	return start("etcd member "+filepath.Base(dir), nil, exec.Command(etcdProgram,
 		"--name", filepath.Base(dir), "--data-dir", filepath.Join(dir, "data"), "--logger", "zap", "--log-level", "warn",
 		"--listen-client-urls", client, "--advertise-client-urls", client,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","),
-	}, filepath.Join(dir, "etcd.log"), filepath.Join(dir, "etcd.pid"))
+	), filepath.Join(dir, "etcd.log"), filepath.Join(dir, "etcd.pid"))
 }

@@ -56,6 +56,11 @@ type Config struct {
 	// connected to one network. Specifications can use them as uplinks and bridges.
 	Bridges []string
 
+	// NAT lets guests reach the network namespace Outside, from OpenOutside, which Run then requires.
+	NAT      bool
+	NATAllow []string // where to, as in nat_allow; default: all other machines
+	Outside  *os.File
+
 	Lease time.Duration // of each node, and twice that of the leader; default: those of the coordinator
 
 	FabricPlaintext bool // connect the nodes without TLS
@@ -87,12 +92,12 @@ type Config struct {
 	Ready func(socket, link string)
 }
 
-// withLogFlags completes the arguments of a daemon.
-func (c *Config) withLogFlags(args ...string) []string {
+// command returns the command of a daemon, with the flags for its log.
+func (c *Config) command(args ...string) *exec.Cmd {
 	if c.LogJSON {
 		args = append(args, "--log-json")
 	}
-	return append(args, "--log-level", c.LogLevel)
+	return exec.Command(c.Exe, append(args, "--log-level", c.LogLevel)...)
 }
 
 func (c *Config) applyDefaults() error {
@@ -107,6 +112,9 @@ func (c *Config) applyDefaults() error {
 	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
+	}
+	if c.NAT && c.NATAllow == nil {
+		c.NATAllow = []string{everywhere}
 	}
 	var err error
 	if c.Exe == "" {
@@ -155,7 +163,7 @@ func (c *Config) Validate() error {
 	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
 		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
 	}
-	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces(), c.checkStorage())...)
+	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces(), c.checkStorage(), c.checkNAT())...)
 }
 
 // Check returns an error if Run would refuse cfg. It changes nothing.
@@ -362,9 +370,9 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 	if err != nil {
 		return nil, err
 	}
-	return start("agent of "+name, &n.ns, l.cfg.Exe,
-		l.cfg.withLogFlags("agent", "--config", config, "--destroy-on-sigint"),
-		filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
+	cmd := l.cfg.command("agent", "--config", config, "--destroy-on-sigint")
+	l.offerNAT(cmd)
+	return start("agent of "+name, &n.ns, cmd, filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
 }
 
 func address(ip net.IP, port int) string { return net.JoinHostPort(ip.String(), strconv.Itoa(port)) }

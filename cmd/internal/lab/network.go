@@ -189,17 +189,7 @@ func newNamespace() (netns.NsHandle, error) {
 }
 
 // startIn starts cmd in a network namespace.
-//
-// A child process inherits the namespace of the thread that forks (clone(2)). So startIn
-// forks on a thread of its own, which it moves to the namespace and then ends.
-func startIn(ns netns.NsHandle, cmd *exec.Cmd) error {
-	return thread.Throwaway(func() error {
-		if err := netns.Set(ns); err != nil {
-			return fmt.Errorf("enter network namespace: %w", err)
-		}
-		return cmd.Start()
-	})
-}
+func startIn(ns netns.NsHandle, cmd *exec.Cmd) error { return thread.InNetwork(int(ns), cmd.Start) }
 
 // inOwnNamespace reports whether EnterNamespace has moved this process.
 func inOwnNamespace() bool { return os.Getenv(namespaceMark) == "1" }

@@ -29,15 +29,14 @@ type daemon struct {
 	err  error         // why it ended; set before done is closed
 }
 
-// start runs the binary exe with args in the network namespace ns, or in the current one if ns
+// start runs cmd in the network namespace ns, or in the current one if ns
 // is nil. It appends the output of the daemon to logPath, and writes its process ID to pidFile.
-func start(name string, ns *netns.NsHandle, exe string, args []string, logPath, pidFile string) (*daemon, error) {
+func start(name string, ns *netns.NsHandle, cmd *exec.Cmd, logPath, pidFile string) (*daemon, error) {
 	log, err := os.OpenFile(logPath, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open log of %s: %w", name, err)
 	}
 	defer log.Close()
-	cmd := exec.Command(exe, args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	// Start a new session, so that Ctrl-C on the terminal reaches only the lab, which then
 	// stops the daemons in order.
