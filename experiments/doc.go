@@ -11,4 +11,6 @@
 //	qemunewer   downloads a newer QEMU
 //	result      the format of results, and their statistics
 //	figures     writes the figures in the documents from the kept results
+//
+// Package internal/world gives a lab a mirror and a name server to reach through NAT.
 package experiments

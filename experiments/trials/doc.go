@@ -15,6 +15,7 @@
 //   - WireFaults: Do guests see exactly what each fault on the wire promises, and nothing after it?
 //   - Outside: Does a receiver outside get each datagram once with hold-until-durable, and some twice with
 //     allow?
+//   - Lab_NAT: Does a guest of a lab reach a mirror, also after restarts, but neither the host nor the lab?
 //   - Unrecorded: Do guests on bridges get a barrier, and no frame twice?
 //   - Branch: Do branches share their memory, and never see each other's writes?
 //   - Logins: Do programs and logins go on after a restart elsewhere? Does a saved image have cached files?
