@@ -91,7 +91,9 @@ func New(cfg Config) (*Gateway, error) {
 	g := &Gateway{
 		cfg: cfg, address: subnet.Gateway(cfg.Network.Prefix), forwarder: subnet.Forwarder(cfg.Network.Prefix),
 		byMAC: map[[6]byte]subnet.Host{}, byAddress: map[netip.Addr]subnet.Host{}, quotas: map[netip.Addr]*quota{},
-		resolver: nodeResolver{hosts: "/etc/hosts", resolvConf: "/etc/resolv.conf", port: strconv.Itoa(dnsPort)},
+		resolver: nodeResolver{
+			hosts: &hostsFile{path: "/etc/hosts"}, resolvConf: "/etc/resolv.conf", port: strconv.Itoa(dnsPort),
+		},
 	}
 	if cfg.Resolve != nil {
 		g.resolver = addressResolver(cfg.Resolve)

@@ -31,7 +31,7 @@ func (g *Gateway) lookUpGuest(asker string, q dns.Question) (_ answer, known boo
 		}
 		natElsewhere = natElsewhere || n.NAT
 		if found, is := n.AddressOf(guest); is && short {
-			return only(q, &dns.A{Hdr: recordHeader(q.Name, dns.TypeA), A: found.AsSlice()}), true
+			return only(q, addressRecord(q.Name, found)), true
 		}
 		if !n.Prefix.Contains(address) {
 			continue

@@ -22,18 +22,19 @@ type resolver interface {
 	lookUp(ctx context.Context, query *dns.Msg) answer
 }
 
-// nodeResolver finds what a program on the node finds: first in the hosts file, and then at the name servers. It reads
-// both files for each question, as they may change during a gateway's life.
+// nodeResolver finds what a program on the node finds: first in the hosts file, and then at the name servers. Both
+// files may change during a gateway's life.
 type nodeResolver struct {
-	hosts, resolvConf string // paths
-	port              string // of the name servers
+	hosts      *hostsFile
+	resolvConf string // its path
+	port       string // of the name servers
 }
 
 func (r nodeResolver) lookUp(ctx context.Context, query *dns.Msg) answer {
 	ctx, cancel := context.WithTimeout(ctx, lookupBudget)
 	defer cancel()
 	q := query.Question[0]
-	if a, found := lookUpHosts(r.hosts, q); found {
+	if a, found := r.hosts.lookUp(q); found {
 		return a
 	}
 	servers, domains := r.settings()

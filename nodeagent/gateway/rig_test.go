@@ -81,7 +81,8 @@ func newRig(t *testing.T, cfg Config, clock tcpip.Clock) *rig {
 	r.clock = clock
 	if cfg.Resolve == nil {
 		r.resolver = nodeResolver{
-			hosts: filepath.Join(dir, "hosts"), resolvConf: filepath.Join(dir, "resolv.conf"), port: r.server.port,
+			hosts:      &hostsFile{path: filepath.Join(dir, "hosts")},
+			resolvConf: filepath.Join(dir, "resolv.conf"), port: r.server.port,
 		}
 		r.nodeHas("nameserver 127.0.0.1\nsearch lab.example site.example\n", "")
 	}
@@ -114,7 +115,7 @@ func newRig(t *testing.T, cfg Config, clock tcpip.Clock) *rig {
 func (r *rig) nodeHas(resolvConf, hosts string) {
 	files := r.resolver.(nodeResolver)
 	must(r.t, errors.Join(
-		os.WriteFile(files.resolvConf, []byte(resolvConf), 0o600), os.WriteFile(files.hosts, []byte(hosts), 0o600)))
+		os.WriteFile(files.resolvConf, []byte(resolvConf), 0o600), os.WriteFile(files.hosts.path, []byte(hosts), 0o600)))
 }
 
 // boot replaces the guest by one that knows no connections. The earlier one says no more.
