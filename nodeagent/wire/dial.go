@@ -31,9 +31,12 @@ func (w *Wire) ConnectGuest(ctx context.Context, cluster, name string, port uint
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
 	defer cancel()
-	report, err := w.askGateway(ctx, r.cluster, r.network)
-	if err != nil {
-		return nil, w.gatewayDown(r.network, err)
+	// An old gateway may have been replaced since the latest report, but never by an old one.
+	report := w.refusalCounts()[cluster][r.network.Name]
+	if !report.Frames {
+		if report, err = w.askGateway(ctx, r.cluster, r.network); err != nil {
+			return nil, w.gatewayDown(r.network, err)
+		}
 	}
 	control, err := w.dialThrough(ctx, r, report.Frames)
 	switch {
@@ -47,6 +50,8 @@ func (w *Wire) ConnectGuest(ctx context.Context, cluster, name string, port uint
 }
 
 // DialGuest is like ConnectGuest, but returns a plain socket, which cannot carry a reset.
+//
+// Deprecated: Use ConnectGuest.
 func (w *Wire) DialGuest(ctx context.Context, cluster, name string, port uint16) (*net.UnixConn, error) {
 	r, err := w.routeTo(cluster, name, port)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -20,6 +21,7 @@ import (
 	"fermata/nodeagent/journal"
 	"fermata/protocol/outside"
 	"fermata/protocol/subnet"
+	"fermata/protocol/wait/waittest"
 )
 
 func TestConnectGuest_IsResetWhenTheGatewayIsKilled(t *testing.T) {
@@ -74,6 +76,39 @@ func TestConnectGuest_ThroughAnOlderGateway(t *testing.T) {
 	r.collectRefusals(t.Context())
 	if counts := r.Refusals("c", "10.77.0.10"); counts != nil {
 		t.Errorf("refusals %v, want none", counts)
+	}
+}
+
+// The listener offers frames, and connects to nothing.
+func TestConnectGuest_UsesTheCollectedReport(t *testing.T) {
+	r := newGatewayRig(t, subnet.Network{})
+	socket, err := r.listenForAgent(r.cluster.Record(), r.network)
+	must(t, err)
+	l, err := net.FileListener(socket)
+	must(t, errors.Join(err, socket.Close()))
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer func() { must(t, l.Close()) }()
+	var reports atomic.Int32
+	serving.Go(func() {
+		for agent, err := l.Accept(); err == nil; agent, err = l.Accept() {
+			answer := "\x00"
+			if _, err := io.ReadFull(agent, make([]byte, 12)); errors.Is(err, io.EOF) {
+				reports.Add(1)
+				answer = `{"frames": true}`
+			}
+			_, _ = io.WriteString(agent, answer) // the agent notices an error
+			_ = agent.Close()
+		}
+	})
+	waittest.Until(t, patience, "a report", func() bool {
+		r.collectRefusals(t.Context())
+		return r.refusalCounts()["c"]["net"].Frames
+	})
+	before := reports.Load()
+	wantReset(t, limited(t, r.login()), "")
+	if asked := reports.Load() - before; asked != 0 {
+		t.Errorf("a connection has asked for %d reports", asked)
 	}
 }
 
