@@ -17,7 +17,7 @@ var concurrent = []string{
 	"cmd/internal/remote", "cmd/internal/results", "vmm/nbd", "vmm/process", "vmm/qmp", "vmm/uffd", "vmm/vmmtest",
 	"protocol/wait", "protocol/fault/faultgrpc", "protocol/identity", "protocol/client",
 	"imageio/basefile", "imageio/overlap", "imageio/packstore", "imageio/prune", "imageio/transfer", "imageio/tree",
-	"imageio/vfs/...", "internal/atomicfile", "internal/tcpend",
+	"imageio/vfs/...", "internal/atomicfile", "internal/tcpend", "protocol/attach",
 }
 
 // serial has the exceptions from concurrent: neither they nor their tests start a goroutine.

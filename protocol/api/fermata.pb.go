@@ -4196,7 +4196,10 @@ type AttachRequest struct {
 	Data   []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
 	// The guest reads a reset after the earlier data, and the call fails. Cancelling the call resets, too, but may lose
 	// data. An agent of release 78b78aa6 ignores this field.
-	Abort         bool `protobuf:"varint,3,opt,name=abort,proto3" json:"abort,omitempty"`
+	Abort bool `protobuf:"varint,3,opt,name=abort,proto3" json:"abort,omitempty"`
+	// The guest reads the end of its input after the earlier data, but abort may still follow. The guest then fails to
+	// write, as to a socket that is closed. Send it only if the first reply has takes_end.
+	End           bool `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4248,6 +4251,13 @@ func (x *AttachRequest) GetData() []byte {
 func (x *AttachRequest) GetAbort() bool {
 	if x != nil {
 		return x.Abort
+	}
+	return false
+}
+
+func (x *AttachRequest) GetEnd() bool {
+	if x != nil {
+		return x.End
 	}
 	return false
 }
@@ -4341,9 +4351,10 @@ func (x *AttachTarget) GetEpoch() uint64 {
 // a reset, the call fails with class unknown-outcome.
 type AttachReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          []byte                 `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"` // see protocol/login
-	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // at most 256 KiB
-	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`  // the guest sends no more, but may still read
+	Keys          []byte                 `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                          // see protocol/login
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`                          // at most 256 KiB
+	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`                           // the guest sends no more, but may still read
+	TakesEnd      bool                   `protobuf:"varint,4,opt,name=takes_end,json=takesEnd,proto3" json:"takes_end,omitempty"` // in the first reply: the agent knows abort and end of AttachRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4395,6 +4406,13 @@ func (x *AttachReply) GetData() []byte {
 func (x *AttachReply) GetEnd() bool {
 	if x != nil {
 		return x.End
+	}
+	return false
+}
+
+func (x *AttachReply) GetTakesEnd() bool {
+	if x != nil {
+		return x.TakesEnd
 	}
 	return false
 }
@@ -12767,22 +12785,24 @@ const file_fermata_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
 	"\x0fScreenshotReply\x12\x10\n" +
-	"\x03png\x18\x01 \x01(\fR\x03png\"k\n" +
+	"\x03png\x18\x01 \x01(\fR\x03png\"}\n" +
 	"\rAttachRequest\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.fermata.v1.AttachTargetR\x06target\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x14\n" +
-	"\x05abort\x18\x03 \x01(\bR\x05abort\"\x96\x01\n" +
+	"\x05abort\x18\x03 \x01(\bR\x05abort\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\bR\x03end\"\x96\x01\n" +
 	"\fAttachTarget\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\rR\x04port\x12\x18\n" +
 	"\aconsole\x18\x04 \x01(\bR\aconsole\x12\x12\n" +
 	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x14\n" +
-	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\"G\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\"d\n" +
 	"\vAttachReply\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x10\n" +
-	"\x03end\x18\x03 \x01(\bR\x03end\"\xdc\x04\n" +
+	"\x03end\x18\x03 \x01(\bR\x03end\x12\x1b\n" +
+	"\ttakes_end\x18\x04 \x01(\bR\btakesEnd\"\xdc\x04\n" +
 	"\x05Fault\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06guests\x18\x02 \x03(\tR\x06guests\x12\x15\n" +

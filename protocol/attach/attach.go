@@ -53,7 +53,7 @@ func Next(stream Stream) (*api.AttachRequest, error) {
 	return req, nil
 }
 
-// Feed writes the caller's data to w until the caller closes its side, or aborts, which is an error. If w fails, Feed
+// Feed writes the caller's data to w until the caller ends them, or aborts, which is an error. If w fails, Feed
 // discards the rest, because the guest's last output may still be on its way. Only the end of the call interrupts it,
 // so a handler that runs it in a goroutine cannot wait for that.
 func Feed(stream Stream, w io.Writer) error { return feed(stream, w, func() {}) }
@@ -72,11 +72,30 @@ func feed(stream Stream, w io.Writer, lost func()) error {
 			w = io.Discard
 			lost()
 		}
-		if req.GetAbort() {
-			return fault.New(fault.Aborted, "the caller has reset the connection")
+		switch {
+		case req.GetAbort():
+			return aborted()
+		case req.GetEnd():
+			return nil
 		}
 	}
 }
+
+// awaitAbort follows the end of the caller's data. It returns nil if the caller closes its side instead.
+func awaitAbort(stream Stream) error {
+	switch req, err := Next(stream); {
+	case errors.Is(err, io.EOF):
+		return nil
+	case err != nil:
+		return err
+	case !req.GetAbort() || len(req.GetData()) > 0:
+		return fault.New(fault.Invalid, "only an abort may follow the end of the data")
+	default:
+		return aborted()
+	}
+}
+
+func aborted() error { return fault.New(fault.Aborted, "the caller has reset the connection") }
 
 // Duplex is a connection whose directions end separately.
 type Duplex interface {
@@ -91,7 +110,7 @@ func (resetError) Error() string { return "the guest or its gateway has reset th
 func (resetError) Unwrap() error { return syscall.ECONNRESET }
 
 // Serve copies between a call and a guest until both have ended their output, or ctx ends. It closes guest, and calls
-// its CloseWrite before only if the caller has ended in the ordinary way.
+// its CloseWrite before only if the caller has ended in the ordinary way. The first reply should have TakesEnd.
 //
 // On error (unknown-outcome) the guest has reset the connection, and the caller has got all that came before.
 func Serve(ctx context.Context, stream Stream, guest Duplex) error {
@@ -101,12 +120,15 @@ func Serve(ctx context.Context, stream Stream, guest Duplex) error {
 	reset := fault.Wrap(fault.Unknown, resetError{}, "")
 	fed := make(chan error, 2) // the first counts: that data were lost, or that all have arrived
 	go func() {
-		if err := feed(stream, guest, func() { fed <- reset }); err != nil {
-			cancel(err)
-			return
+		err := feed(stream, guest, func() { fed <- reset })
+		if err == nil {
+			_ = guest.CloseWrite() // fails if the guest has gone, which Read reports
+			fed <- nil
+			err = awaitAbort(stream)
 		}
-		_ = guest.CloseWrite() // fails if the guest has gone, which Read reports
-		fed <- nil
+		if err != nil {
+			cancel(err)
+		}
 	}()
 	buf := make([]byte, MaxDataBytes)
 	for ended := false; !ended; {

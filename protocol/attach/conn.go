@@ -15,20 +15,24 @@ import (
 	"fermata/protocol/login"
 )
 
-// abortTime is how long Abort leaves a guest to take the earlier data, and an older agent to ignore it.
+// abortTime is how long Abort leaves a guest to take the earlier data if its agent is too old to say when it has.
 const abortTime = 10 * time.Second
 
 // Conn is the caller's end of a call.
 //
-// Concurrency: one goroutine may read while another writes. Any may call Close and Err.
+// Concurrency: one goroutine may read while another writes. Any may call Close, Done and Err.
 type Conn struct {
 	// Keys are set if the target has asked for them.
 	Keys login.Keys
 
-	stream grpc.BidiStreamingClient[api.AttachRequest, api.AttachReply]
-	cancel context.CancelFunc
-	unread []byte // only Read uses it, and ended
-	ended  bool
+	stream   grpc.BidiStreamingClient[api.AttachRequest, api.AttachReply]
+	cancel   context.CancelFunc
+	done     <-chan struct{}
+	takesEnd bool
+
+	unread     []byte // only Read uses it, and ended
+	ended      bool
+	writeEnded bool // only the writer uses it
 
 	mu  sync.Mutex
 	err error // with which the call has failed; guarded by mu
@@ -42,7 +46,7 @@ func Dial(ctx context.Context, op api.OperatorClient, target *api.AttachTarget) 
 			cancel()
 		}
 	}()
-	c := &Conn{cancel: cancel}
+	c := &Conn{cancel: cancel, done: ctx.Done()}
 	if c.stream, err = op.Attach(ctx); err != nil {
 		return nil, err
 	}
@@ -57,6 +61,7 @@ func Dial(ctx context.Context, op api.OperatorClient, target *api.AttachTarget) 
 	if err != nil {
 		return nil, err
 	}
+	c.takesEnd = first.GetTakesEnd()
 	return c, nil
 }
 
@@ -66,7 +71,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 		if c.ended {
 			return 0, io.EOF
 		}
-		reply, err := c.stream.Recv()
+		reply, err := c.receive()
 		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, c.fail(err)
 		}
@@ -75,6 +80,15 @@ func (c *Conn) Read(p []byte) (int, error) {
 	n := copy(p, c.unread)
 	c.unread = c.unread[n:]
 	return n, nil
+}
+
+// receive releases the call when it has ended.
+func (c *Conn) receive() (*api.AttachReply, error) {
+	reply, err := c.stream.Recv()
+	if err != nil {
+		c.cancel()
+	}
+	return reply, err
 }
 
 // fail notes why the call has failed, and returns the first reason.
@@ -97,24 +111,42 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 }
 
 // CloseWrite ends the guest's input. It counts as writing.
-func (c *Conn) CloseWrite() error { return c.stream.CloseSend() }
+func (c *Conn) CloseWrite() error {
+	switch {
+	case c.writeEnded:
+	case c.takesEnd:
+		_ = c.stream.Send(&api.AttachRequest{End: true}) // fails if the call has ended, and Read returns the reason
+	default:
+		_ = c.stream.CloseSend() // it never fails
+	}
+	c.writeEnded = true
+	return nil
+}
 
-// Abort takes the place of CloseWrite if the input has failed: the guest gets what was written, and then a reset. That
-// is done when Read or Wait fails, within 10 s, and Read then returns cause. Abort counts as writing.
+// Abort ends the call once the guest is sure to get what was written, however long it is paused. The guest then reads a
+// reset or, after CloseWrite, the end of its input, and it cannot write any more. That is done when Read or Wait fails,
+// and Read then returns cause. An agent of release 78b78aa6 leaves the guest only 10 s. Abort counts as writing.
 func (c *Conn) Abort(cause error) {
 	_ = c.fail(cause) // an earlier reason stays
-	time.AfterFunc(abortTime, c.cancel)
-	_ = c.stream.Send(&api.AttachRequest{Abort: true}) // fails if the call has ended, which has reset the guest, too
+	if !c.takesEnd {
+		time.AfterFunc(abortTime, c.cancel)
+	}
+	if c.takesEnd || !c.writeEnded {
+		_ = c.stream.Send(&api.AttachRequest{Abort: true}) // fails if the call has ended, which has reset the guest, too
+	}
 }
 
 // Wait returns when the guest has got all that was written. Call it once Read has returned io.EOF.
 // Somebody has to call CloseWrite or Abort.
 func (c *Conn) Wait() error {
-	if _, err := c.stream.Recv(); !errors.Is(err, io.EOF) {
+	if _, err := c.receive(); !errors.Is(err, io.EOF) {
 		return err
 	}
 	return nil
 }
+
+// Done returns a channel that is closed when Read or Wait has met the end of the call, or the call is cancelled.
+func (c *Conn) Done() <-chan struct{} { return c.done }
 
 // Close ends the call at once, and may discard data. Without an earlier CloseWrite, the guest reads a reset.
 func (c *Conn) Close() error {

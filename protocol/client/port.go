@@ -17,8 +17,12 @@ import (
 	"fermata/protocol/fault"
 )
 
-// linger limits how long a closed connection tries to deliver what was written to it.
-const linger = 10 * time.Second
+const (
+	// linger is how long a guest may go on writing to a closed connection, or longer if it has not got all data yet.
+	linger = 10 * time.Second
+	// lingerBytes is how much it may write in all, even if it never reads.
+	lingerBytes = 64 << 20
+)
 
 // DialGuest connects to a TCP port of a guest, through the coordinator and the gateway of the guest's network. As with
 // a net.Dialer, ctx limits only the dialling. The connection has deadlines and the methods CloseWrite and
@@ -49,7 +53,7 @@ func (c *Client) attach(ctx context.Context, target *api.AttachTarget) (*guestCo
 		end()
 		return nil, fmt.Errorf("connect to %s: %w", peer, err)
 	}
-	conn := &guestConn{call: call, peer: peer, end: end}
+	conn := &guestConn{call: call, peer: peer, end: end, lingered: make(chan struct{})}
 	var received, sent net.Conn
 	conn.in, received = net.Pipe()
 	conn.out, sent = net.Pipe()
@@ -63,14 +67,15 @@ type guestConn struct {
 	peer     guestAddress
 	in, out  net.Conn // the caller's ends of the pipes
 	end      context.CancelFunc
+	lingered chan struct{} // closed some time after Close
 	closed   atomic.Bool
 	resets   atomic.Bool // Close does; see SetLinger
 	finished atomic.Bool // CloseWrite was called
 }
 
-// carry copies between the call and the other ends of the pipes. It returns at most linger after Close.
+// carry copies between the call and the other ends of the pipes. After Close, it returns when the guest has got all
+// that was written, and has ended its output or linger is over.
 func (g *guestConn) carry(received, sent net.Conn) {
-	defer g.end()
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() {
@@ -78,19 +83,26 @@ func (g *guestConn) carry(received, sent net.Conn) {
 		_, _ = io.Copy(g.call, sent)
 		if g.closed.Load() && g.resets.Load() && !g.finished.Load() {
 			g.call.Abort(net.ErrClosed)
-		} else {
-			_ = g.call.CloseWrite()
+			return
 		}
-		_ = sent.Close()
+		_, _ = g.call.CloseWrite(), sent.Close()
+		select {
+		case <-g.lingered:
+			g.call.Abort(net.ErrClosed)
+		case <-g.call.Done():
+		}
 	})
 	_, err := io.Copy(received, g.call)
 	_ = received.Close()
+	ended := err == nil
 	if errors.Is(err, io.ErrClosedPipe) { // the caller reads no more, but the guest may still read
-		_, err = io.Copy(io.Discard, g.call)
+		_, err = io.CopyN(io.Discard, g.call, lingerBytes)
+		ended = errors.Is(err, io.EOF)
 	}
-	if err == nil {
+	if ended {
 		_ = g.call.Wait() // a later Write reports that the connection has ended
 	}
+	g.end()
 	_ = sent.Close()
 }
 
@@ -147,7 +159,7 @@ func (g *guestConn) Close() error {
 	if g.closed.Swap(true) {
 		return net.ErrClosed
 	}
-	time.AfterFunc(linger, g.end)
+	time.AfterFunc(linger, func() { close(g.lingered) })
 	return errors.Join(g.in.Close(), g.out.Close())
 }
 

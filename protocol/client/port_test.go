@@ -41,7 +41,7 @@ func (r *relay) Attach(stream attach.Stream) error {
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&api.AttachReply{Keys: keys.Marshal()}); err != nil {
+	if err := stream.Send(&api.AttachReply{Keys: keys.Marshal(), TakesEnd: true}); err != nil {
 		return errors.Join(err, guest.Close())
 	}
 	ctx, cancel := context.WithCancelCause(stream.Context())

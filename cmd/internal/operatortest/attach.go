@@ -90,7 +90,7 @@ func (s *Server) Attach(stream attach.Stream) error {
 	life, refuses := g.life, g.refusals[name] > 0
 	g.refusals[name]--
 	g.mu.Unlock()
-	first, port := &api.AttachReply{Keys: g.Keys.Marshal()}, int(target.GetPort())
+	first, port := &api.AttachReply{Keys: g.Keys.Marshal(), TakesEnd: true}, int(target.GetPort())
 	if target.GetConsole() {
 		port = int(g.ConsolePort.Load())
 	}
