@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"syscall"
 
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/seed"
@@ -97,23 +96,6 @@ func keysOf(g *guest.Guest) ([]byte, error) {
 		return nil, fmt.Errorf("read the keys of guest %s: %w", g.Spec.GetName(), err)
 	}
 	return keys, nil
-}
-
-func (a *Agent) attachPort(
-	ctx context.Context, g *guest.Guest, port uint16, stream attach.Stream, first *api.AttachReply,
-) error {
-	conn, err := a.wire.ConnectGuest(ctx, g.Cluster, g.Spec.GetName(), port)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	if err := stream.Send(first); err != nil {
-		return err
-	}
-	if err = attach.Serve(ctx, stream, conn); errors.Is(err, syscall.ECONNRESET) {
-		return fault.WithHint(err, "if the guest has rebooted, see fermata cluster console "+g.Cluster+" "+g.Spec.GetName())
-	}
-	return err
 }
 
 // attachConsole takes the output from the console's log. So a slow caller loses none of it, and never stalls the guest.

@@ -50,6 +50,7 @@ type fakeMachine struct {
 	noRoom atomic.Bool // the disk is full: the guest's next write stops it
 	stands atomic.Bool // a write to the full disk has stopped the guest
 	failed atomic.Bool // the guest has vmm.StatusFailed
+	resets atomic.Uint64
 
 	tool    chan net.Conn // connections that DialTool returns, in this order
 	console chan net.Conn // likewise for DialConsole
@@ -63,7 +64,7 @@ func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { re
 func (m *fakeMachine) DialConsole(context.Context) (net.Conn, error)        { return <-m.console, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
 func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
-func (m *fakeMachine) Resets() vmm.Resets                                   { return vmm.Resets{} }
+func (m *fakeMachine) Resets() vmm.Resets                                   { return vmm.Resets{Count: m.resets.Load()} }
 func (m *fakeMachine) WasReset() <-chan struct{}                            { return nil }
 func (m *fakeMachine) Disks() *disk.Disks                                   { return disk.New(disk.Config{}) }
 func (m *fakeMachine) ReadySave(context.Context) error                      { return nil }

@@ -195,6 +195,14 @@ func flushFails(ctx context.Context, g *Guest) bool {
 	return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EIO)
 }
 
+// Failure returns why the guest has failed although its QEMU lives on, as of the latest look for stalls, or "".
+func (g *Guest) Failure() string {
+	if s := g.incarnation.cluster.stallOf(g); s != nil && s.failed {
+		return s.reason
+	}
+	return ""
+}
+
 // stallOf returns the stall of a guest, or nil.
 func (c *Cluster) stallOf(g *Guest) *stall {
 	c.mu.Lock()
