@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,12 +17,12 @@ import (
 	"fermata/protocol/wait"
 )
 
-const (
-	// Grace is how long the bytes that came before a reset may hold it up, if their receiver does not take them.
-	Grace = 10 * time.Second
-	// FlushPause is the time between two looks at whether they have arrived, which no event announces.
-	FlushPause = 5 * time.Millisecond
-)
+// AwaitDelivery calls delivered until that returns true or ctx ends. No event announces that a peer has acknowledged
+// everything, which takes a moment as a rule, but hours if the peer is paused.
+func AwaitDelivery(ctx context.Context, delivered func() bool) {
+	const firstPause, longestPause = time.Millisecond, 250 * time.Millisecond
+	_ = wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) { return delivered(), nil })
+}
 
 // Conn is a TCP connection. Until its output has ended, Close resets it, and so does the end of the process.
 //
@@ -29,6 +30,8 @@ const (
 type Conn struct {
 	net.Conn // hides ReadFrom and WriteTo of tcp, which would bypass Read and Write
 	tcp      *net.TCPConn
+
+	writeEnded atomic.Bool
 
 	mu     sync.Mutex
 	broken error // that the socket has reported; guarded by mu
@@ -96,8 +99,26 @@ func (c *Conn) Write(p []byte) (n int, err error) {
 // CloseWrite ends the output in the ordinary way. The kernel then delivers the rest even after Close. It still resets a
 // peer that goes on sending.
 func (c *Conn) CloseWrite() error {
+	c.writeEnded.Store(true)
 	_ = c.tcp.SetLinger(-1) // as in New
 	return c.tcp.CloseWrite()
+}
+
+// Wait implements End. A peer that has closed its socket resets the next data, or a keep-alive probe once its kernel
+// has forgotten the connection.
+func (c *Conn) Wait() error {
+	raw, err := c.tcp.SyscallConn()
+	if err != nil {
+		return err
+	}
+	err = raw.Read(func(fd uintptr) bool { // each change of the state wakes a reader
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		return err != nil || info.State != unix.BPF_TCP_CLOSE_WAIT
+	})
+	if err == nil && !c.writeEnded.Load() {
+		return c.failure("read", unix.ECONNRESET)
+	}
+	return err
 }
 
 // Flush returns when the peer has acknowledged all that was written, or never will, or ctx ends. A reset discards what
@@ -107,12 +128,12 @@ func (c *Conn) Flush(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	_ = wait.Until(ctx, FlushPause, func() (done bool, _ error) { // each error means that waiting is useless
+	AwaitDelivery(ctx, func() (done bool) { // each error means that waiting is useless
 		err := raw.Control(func(fd uintptr) {
 			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 			done = err != nil || info.State == unix.BPF_TCP_CLOSE || info.Unacked == 0 && info.Notsent_bytes == 0
 		})
-		return done, err
+		return done || err != nil
 	})
 }
 

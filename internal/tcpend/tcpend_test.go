@@ -86,3 +86,22 @@ func TestClose_DeliversTheRestOnceTheOutputHasEnded(t *testing.T) {
 		t.Errorf("read %d bytes, %v; want %d, and their end", got, err, written)
 	}
 }
+
+func TestWait_TellsHowAHalfClosedConnectionEnds(t *testing.T) {
+	for _, want := range []error{syscall.ECONNRESET, nil} {
+		c, peer := pair(t)
+		must(t, peer.CloseWrite())
+		_, err := io.ReadAll(c)
+		must(t, err)
+		ended := make(chan error, 1)
+		go func() { ended <- c.Wait() }()
+		if want == nil {
+			must(t, c.CloseWrite())
+		} else {
+			must(t, errors.Join(peer.SetLinger(0), peer.Close()))
+		}
+		if err := <-ended; !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}

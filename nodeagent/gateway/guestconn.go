@@ -17,7 +17,6 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"fermata/internal/tcpend"
-	"fermata/protocol/wait"
 )
 
 // A guest that reboots closes nothing, but it answers the next segment with a reset (RFC 9293, section 3.5.2). So the
@@ -38,8 +37,9 @@ const (
 type guestConn struct {
 	*gonet.TCPConn
 	endpoint tcpip.Endpoint
+	events   *waiter.Queue
 
-	readEnded, writeEnded, closed atomic.Bool
+	writeEnded, closed atomic.Bool
 }
 
 // newGuestConn takes over an endpoint that has been connected. A login waits for a silent guest for ever.
@@ -53,7 +53,7 @@ func newGuestConn(events *waiter.Queue, endpoint tcpip.Endpoint, login bool) *gu
 	_, _, _ = endpoint.SetSockOpt(&idle), endpoint.SetSockOpt(&interval), endpoint.SetSockOpt(&limit)
 	_ = endpoint.SetSockOptInt(tcpip.KeepaliveCountOption, math.MaxInt)
 	endpoint.SocketOptions().SetKeepAlive(true)
-	return &guestConn{TCPConn: gonet.NewTCPConn(events, endpoint), endpoint: endpoint}
+	return &guestConn{TCPConn: gonet.NewTCPConn(events, endpoint), endpoint: endpoint, events: events}
 }
 
 // dialGuest connects from one of the gateway's addresses. The stack's own dialler hides the endpoint.
@@ -91,12 +91,9 @@ func (c *guestConn) state() tcp.EndpointState { return tcp.EndpointState(c.endpo
 
 func (c *guestConn) Read(p []byte) (int, error) {
 	n, err := c.TCPConn.Read(p)
-	if errors.Is(err, io.EOF) {
-		// The stack reports an error once, and a write may have got it. Close discards what is unread.
-		if c.state() == tcp.StateError || c.closed.Load() {
-			return n, syscall.ECONNRESET
-		}
-		c.readEnded.Store(true)
+	// The stack reports an error once, and a write may have got it. Close discards what is unread.
+	if errors.Is(err, io.EOF) && (c.state() == tcp.StateError || c.closed.Load()) {
+		return n, syscall.ECONNRESET
 	}
 	return n, err
 }
@@ -106,26 +103,42 @@ func (c *guestConn) CloseWrite() error {
 	return c.TCPConn.CloseWrite()
 }
 
-// Flush implements end. Nothing may be written afterwards.
+// Wait implements tcpend.End. A guest that has closed its socket resets a probe once it has forgotten the connection.
+func (c *guestConn) Wait() error {
+	entry, changed := waiter.NewChannelEntry(waiter.EventHUp | waiter.ReadableEvents)
+	c.events.EventRegister(&entry)
+	defer c.events.EventUnregister(&entry)
+	for ; ; <-changed {
+		switch state := c.state(); {
+		case state == tcp.StateTimeWait, state == tcp.StateClose && c.writeEnded.Load():
+			return nil
+		case state == tcp.StateClose, state == tcp.StateError, c.closed.Load():
+			return syscall.ECONNRESET
+		}
+	}
+}
+
+// Flush implements tcpend.End. It waits for a silent guest as long as the connection does.
 func (c *guestConn) Flush(ctx context.Context) {
 	// gVisor has no call that returns the unacknowledged bytes. So Flush shrinks the send buffer to one byte, and
 	// the endpoint becomes writable only when the guest has acknowledged everything.
 	c.endpoint.SocketOptions().SetSendBufferSize(1, true)
-	_ = wait.Until(ctx, tcpend.FlushPause, func() (bool, error) { // fails only if ctx ends
+	tcpend.AwaitDelivery(ctx, func() bool {
 		switch c.state() {
 		case tcp.StateFinWait2, tcp.StateTimeWait, tcp.StateClose, tcp.StateError:
-			return true, nil
+			return true
 		default:
-			return !c.writeEnded.Load() && c.endpoint.Readiness(waiter.WritableEvents)&waiter.WritableEvents != 0, nil
+			return !c.writeEnded.Load() && c.endpoint.Readiness(waiter.WritableEvents)&waiter.WritableEvents != 0
 		}
 	})
 }
 
+// Close implements tcpend.End. After CloseWrite, the guest gets a reset only if it goes on sending.
 func (c *guestConn) Close() error {
 	switch {
 	case c.closed.Swap(true):
 		return nil
-	case c.readEnded.Load() && c.writeEnded.Load():
+	case c.writeEnded.Load():
 		limit := tcpip.TCPUserTimeoutOption(outsidePatience) // the stack delivers the rest, and nobody else ends that
 		_ = c.endpoint.SetSockOpt(&limit)                    // TCP knows this option
 	default:

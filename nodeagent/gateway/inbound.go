@@ -137,7 +137,7 @@ func (g *Gateway) forwardTo(to netip.AddrPort) func(context.Context, stream) {
 	}
 }
 
-func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (end, byte) {
+func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (*guestConn, byte) {
 	budget := DialBudget
 	if from == g.forwarder {
 		budget = outsidePatience // the guest's answer may be held until a checkpoint; TCP gives up by itself

@@ -20,6 +20,8 @@ import (
 	"fermata/protocol/wait/waittest"
 )
 
+type end = tcpend.End
+
 func newClosedRig(t *testing.T, clock tcpip.Clock) *rig {
 	return newRig(t, Config{Network: network("10.77.0.0/16", false, "g1")}, clock)
 }
@@ -31,7 +33,7 @@ func (r *rig) login() end {
 	control := r.control()
 	_, err := io.WriteString(control, gatewayctl.Framed)
 	must(r.t, errors.Join(err, Dial(r.t.Context(), control, r.cfg.Network.Forwards[0].To)))
-	return unbuffered{gatewayctl.NewConn(control)}
+	return gatewayctl.NewConn(control)
 }
 
 func (r *rig) forwarded() end {
@@ -187,6 +189,21 @@ func TestProbes_FindARebootedGuest(t *testing.T) {
 	}
 }
 
+func TestProbes_FindAGuestThatHasGoneAfterItsOutput(t *testing.T) {
+	clock := faketime.NewManualClock()
+	r := newClosedRig(t, clock)
+	client, guest := r.open((*rig).login)
+	must(t, guest.CloseWrite())
+	_, err := io.ReadAll(client)
+	must(t, err)
+	r.boot()
+	clock.Advance(loginProbe)
+	_ = client.Wait() // the write tells the end from the deadline
+	if _, err := io.WriteString(client, "?"); !errors.Is(err, syscall.EPIPE) {
+		t.Errorf("write: %v, want %v", err, syscall.EPIPE)
+	}
+}
+
 func TestProbes_LetALoginOutlastAnyPause(t *testing.T) {
 	clock := faketime.NewManualClock()
 	r := newClosedRig(t, clock)
@@ -232,5 +249,30 @@ func TestProbes_GiveUpAForwardedPortOnlyAfterADay(t *testing.T) {
 	})
 	if _, err := io.ReadAll(sending); !isReset(err) {
 		t.Errorf("read: %v, want a reset", err)
+	}
+}
+
+func TestSplice_KeepsTheLastWordsForAPausedGuest(t *testing.T) {
+	for name, way := range ways {
+		t.Run(name, func(t *testing.T) {
+			clock := faketime.NewManualClock()
+			r := newClosedRig(t, clock)
+			client, guest := r.open(way)
+			wantPassage(t, client, guest)
+			r.paused.Store(true)
+			_, err := io.WriteString(client, "last words")
+			client.Flush(t.Context())
+			must(t, errors.Join(err, client.Close()))
+			waittest.Until(t, patience, "the gateway to send them again", func() bool {
+				clock.Advance(time.Second)
+				return r.stack.Stats().TCP.Retransmits.Value() > 0
+			})
+			clock.Advance(3 * time.Hour)
+			r.paused.Store(false)
+			clock.Advance(tcp.MaxRTO)
+			if got, err := io.ReadAll(guest); string(got) != "last words" || !isReset(err) {
+				t.Errorf("read %q, %v; want the last words, and a reset", got, err)
+			}
+		})
 	}
 }

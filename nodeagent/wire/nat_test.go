@@ -207,3 +207,29 @@ func TestNAT_CountsALackOfSockets(t *testing.T) {
 	must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &limit, nil))
 	r.wantRefusals("no-socket", 1)
 }
+
+func TestNAT_FreesTheSlotOfAHalfClosedConnectionThatBreaks(t *testing.T) {
+	r := newNATRig(t)
+	for range natShare - 2 {
+		r.connect()
+	}
+	leavingGuest, idleServer := r.connect()
+	idleGuest, leavingServer := r.connect()
+	wantSlot := func(why string) {
+		waittest.Until(t, patience, why, func() bool {
+			_, err := r.dial()
+			return err == nil
+		})
+	}
+
+	must(t, leavingServer.CloseWrite())
+	_, err := io.ReadAll(idleGuest)
+	must(t, errors.Join(err, leavingServer.SetLinger(0), leavingServer.Close()))
+	wantSlot("a slot after the server has gone")
+
+	must(t, leavingGuest.Close())
+	_, err = io.ReadAll(idleServer)
+	must(t, err)
+	say(t, idleServer, "?") // the guest resets this, as it would a probe later
+	wantSlot("a slot after the guest has gone")
+}

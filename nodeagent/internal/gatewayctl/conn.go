@@ -1,6 +1,7 @@
 package gatewayctl
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -85,3 +86,12 @@ func (c *Conn) CloseWrite() error {
 	_, err := c.Conn.Write(make([]byte, headerBytes))
 	return err
 }
+
+// Wait follows the io.EOF of Read. It returns an error when the other side has closed its socket, and so takes no more.
+func (c *Conn) Wait() error {
+	_, _ = c.Conn.Read(make([]byte, 1)) // nothing follows the last frame
+	return syscall.ECONNRESET
+}
+
+// Flush returns at once, because writes go straight into the queue of the other side.
+func (c *Conn) Flush(context.Context) {}
