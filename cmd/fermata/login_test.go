@@ -320,3 +320,27 @@ func TestForward_CarriesHalfClosedConnectionsAndOutlastsARollback(t *testing.T) 
 	noErr(t, cmd.Process.Signal(os.Interrupt))
 	wantEnd(t, end(), 0, "cluster demo was rolled back")
 }
+
+func TestForward_LogsInForAPortOnLoopback(t *testing.T) {
+	s, guests := operatortest.WithGuests(t)
+	service, port := listening(t)
+	target := fmt.Sprint("127.0.0.1:", port)
+	guests.Refuse("a", 1)
+	wantEnd(t, fermata(t, s, "forward", "demo/a", "0:"+target), 7, "port 22: connection refused")
+	wantEnd(t, fermata(t, s, "forward", "nobody-here@demo/a", "0:"+target), 14, "key for user nobody-here")
+
+	cmd := asProcess(t, s, "forward", "demo/a", "0:"+target)
+	stdout, end := begin(t, cmd)
+	readUntil(t, stdout, "PORT\n")
+	var local, guest, shown string
+	if _, err := fmt.Fscan(stdout, &local, &guest, &shown); err != nil || shown != target {
+		t.Fatalf("the table has port %q, %v; want %s", shown, err, target)
+	}
+	client, err := net.Dial("tcp", local)
+	noErr(t, err)
+	defer func() { noErr(t, client.Close()) }()
+	send(t, client, "hello")
+	readUntil(t, accepted(t, service), "hello")
+	noErr(t, cmd.Process.Signal(os.Interrupt))
+	wantEnd(t, end(), 0, "")
+}

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// Grace is how long the peer of a guest may take to receive the bytes that came before a reset.
-	Grace = 10 * time.Second
+	// grace is how long the peer of a guest may take to receive the bytes that came before a reset.
+	grace = 10 * time.Second
 	// maxDiscard is how much an end may send to one that has gone, before it has taken the last bytes of that one. It is
 	// more than the buffers on the way hold, so that a service can echo them.
 	maxDiscard = 64 << 20
@@ -54,7 +54,7 @@ func Splice(ctx context.Context, guest, peer End, bufferBytes int) error {
 	case p:
 		g.flush(ctx)
 	case g:
-		limited, cancel := context.WithTimeout(ctx, Grace)
+		limited, cancel := context.WithTimeout(ctx, grace)
 		defer cancel()
 		p.flush(limited)
 	}

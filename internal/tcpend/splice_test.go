@@ -86,8 +86,8 @@ func TestSplice_GivesUpOnAPeerThatDoesNotRead(t *testing.T) {
 		guest, peer, result := spliced(t)
 		begun := time.Now()
 		leave(t, guest, peer)
-		if _ = <-result; time.Since(begun) != Grace { // it has not read as far as the reason
-			t.Errorf("ended after %s, want %s", time.Since(begun), Grace)
+		if err := <-result; time.Since(begun) != grace {
+			t.Errorf("ended with %v after %s, want %s", err, time.Since(begun), grace)
 		}
 	})
 }

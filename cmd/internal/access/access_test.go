@@ -32,11 +32,17 @@ func TestParseSelection(t *testing.T) {
 
 func TestParseForward(t *testing.T) {
 	for typed, want := range map[string]Forward{
-		"80": {"127.0.0.1:80", 80}, "0:80": {"127.0.0.1:0", 80}, "[::1]:8080:80": {"[::1]:8080", 80},
-		"": {}, "0": {}, "65536": {}, ":80": {}, ":8080:80": {}, "8080:g1:80": {},
+		"80": {"127.0.0.1:80", "", 80}, "0:80": {"127.0.0.1:0", "", 80}, "[::1]:8080:80": {"[::1]:8080", "", 80},
+		"localhost:8080:80": {"localhost:8080", "", 80}, "localhost:80": {"127.0.0.1:80", "localhost", 80},
+		"0:127.0.0.2:80": {"127.0.0.1:0", "127.0.0.2", 80}, "[::]:8080:[::1]:80": {"[::]:8080", "::1", 80},
+		"": {}, "0": {}, "65536": {}, ":80": {}, ":8080:80": {}, "8080:g1:80": {}, "8080:10.77.0.11:80": {},
+		":localhost:80": {}, "localhost": {}, "localhost:0": {}, "0.0.0.0:localhost:80": {}, "]:80": {},
 	} {
 		if got, err := ParseForward(typed); got != want || (err == nil) == (want == Forward{}) {
 			t.Errorf("%q: got %v, %v; want %v", typed, got, err, want)
+		}
+		if again, _ := ParseForward(want.String()); again != want {
+			t.Errorf("%q is shown as %s", typed, want)
 		}
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"fermata/internal/tcpend"
-	"fermata/protocol/api"
+	"fermata/protocol/attach"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
@@ -24,35 +24,71 @@ import (
 // acceptPause follows an error of accept, such as a lack of descriptors. Clients wait in the backlog meanwhile.
 const acceptPause = 100 * time.Millisecond
 
+// defaultAddress is where a Forward listens unless it names an address.
+const defaultAddress = "127.0.0.1"
+
 // Forward connects a port of this machine to a port of a guest.
 type Forward struct {
-	Local string // HOST:PORT
-	Port  uint16
+	Local    string // HOST:PORT
+	Loopback string // localhost, or a loopback address of the guest; empty: the port is at the address of its card
+	Port     uint16
 }
 
-// ParseForward reads [[ADDRESS:]LOCAL:]PORT. The address is loopback by default, and LOCAL equals PORT.
+// ParseForward reads [[ADDRESS:]LOCAL:][LOOPBACK:]PORT. The address is loopback by default, and LOCAL equals PORT.
 func ParseForward(s string) (Forward, error) {
-	rest := strings.TrimSpace(s)
-	local, there := rest, rest
-	if i := strings.LastIndexByte(rest, ':'); i >= 0 {
-		local, there = rest[:i], rest[i+1:]
+	rest, there := cutLastField(strings.TrimSpace(s))
+	var f Forward
+	if before, last := cutLastField(rest); isLoopback(strings.Trim(last, "[]")) {
+		rest, f.Loopback = before, strings.Trim(last, "[]")
 	}
-	if !strings.Contains(local, ":") {
-		local = "127.0.0.1:" + local
+	if f.Local = cmp.Or(rest, there); !strings.Contains(f.Local, ":") {
+		f.Local = defaultAddress + ":" + f.Local
 	}
-	host, here, splitErr := net.SplitHostPort(local)
+	host, here, splitErr := net.SplitHostPort(f.Local)
 	_, hereErr := strconv.ParseUint(here, 10, 16)
 	port, err := strconv.ParseUint(there, 10, 16)
 	if errors.Join(splitErr, hereErr, err) != nil || port == 0 || host == "" {
-		return Forward{}, fault.New(fault.Invalid, "ports %q: want [[ADDRESS:]LOCAL:]PORT, such as 8080:80", s)
+		return Forward{}, fault.New(fault.Invalid,
+			"ports %q: want [[ADDRESS:]LOCAL:]PORT, such as 8080:80, or 8080:localhost:80 for the guest's loopback address", s)
 	}
-	return Forward{Local: local, Port: uint16(port)}, nil
+	f.Port = uint16(port)
+	return f, nil
+}
+
+// cutLastField cuts s at its last colon outside brackets, unless nothing precedes that.
+func cutLastField(s string) (rest, last string) {
+	end := len(s)
+	if strings.HasSuffix(s, "]") {
+		end = max(strings.LastIndexByte(s, '['), 0)
+	}
+	if i := strings.LastIndexByte(s[:end], ':'); i > 0 {
+		return s[:i], s[i+1:]
+	}
+	return "", s
+}
+
+func isLoopback(host string) bool {
+	address, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && address.IsLoopback()
+}
+
+// Target returns [LOOPBACK:]PORT.
+func (f Forward) Target() string {
+	if f.Loopback == "" {
+		return strconv.Itoa(int(f.Port))
+	}
+	return net.JoinHostPort(f.Loopback, strconv.Itoa(int(f.Port)))
+}
+
+// String returns what ParseForward reads.
+func (f Forward) String() string {
+	return strings.TrimPrefix(f.Local, defaultAddress+":") + ":" + f.Target()
 }
 
 // Listen opens the local port.
 func (f Forward) Listen() (*net.TCPListener, error) {
 	l, err := net.Listen("tcp", f.Local)
-	another := fmt.Sprintf("choose another one with LOCAL:%d, or any free one with 0:%[1]d", f.Port)
+	another := fmt.Sprintf("choose another one with LOCAL:%s, or any free one with 0:%[1]s", f.Target())
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fault.WithHint(fault.New(fault.Exists, "%s is in use on this machine", f.Local), another)
@@ -66,9 +102,7 @@ func (f Forward) Listen() (*net.TCPListener, error) {
 
 // Serve forwards the connections of l to the guest until ctx ends, and closes l. It resets a connection that fails,
 // and reports why. It also reports, and outlasts, errors of accept. failed may be called concurrently.
-func (f Forward) Serve(
-	ctx context.Context, op api.OperatorClient, g Guest, l *net.TCPListener, failed func(error),
-) error {
+func (f Forward) Serve(ctx context.Context, to *Ports, l *net.TCPListener, failed func(error)) error {
 	var conns sync.WaitGroup
 	defer conns.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -91,46 +125,13 @@ func (f Forward) Serve(
 		client := tcpend.New(accepted) // so that the client never takes a part for the whole
 		conns.Go(func() {
 			defer func() { _ = client.Close() }()
-			defer context.AfterFunc(ctx, func() { _ = client.Close() })()
-			err := f.carry(ctx, op, g, client)
-			if _, clientLeft := errors.AsType[*net.OpError](err); err != nil && !clientLeft && ctx.Err() == nil {
+			guest, err := to.dial(ctx, f)
+			if err == nil {
+				err = tcpend.Splice(ctx, guest, client, attach.MaxDataBytes)
+			}
+			if err != nil && ctx.Err() == nil {
 				failed(err)
 			}
 		})
 	}
-}
-
-// carry copies both ways. If one side breaks, the other gets what had arrived from it, and then a reset.
-func (f Forward) carry(ctx context.Context, op api.OperatorClient, g Guest, client *tcpend.Conn) error {
-	guest, err := Dial(ctx, op, g, f.Port)
-	if err != nil {
-		return err
-	}
-	var sending sync.WaitGroup
-	defer sending.Wait()
-	end := func() { _, _ = guest.Close(), client.Close() }
-	defer end()
-	sent := make(chan error, 1)
-	sending.Go(func() {
-		err := sendInput(guest, client)
-		if err != nil {
-			time.AfterFunc(tcpend.Grace, end) // the client may read nothing until its own write returns
-		}
-		sent <- err
-	})
-	if err = receiveOutput(client, guest); err == nil {
-		_ = client.CloseWrite() // if the client has gone, sendInput notices
-		if err = guest.Wait(); err == nil {
-			return nil
-		}
-		err = cmp.Or(guest.Err(), err)
-	}
-	defer time.AfterFunc(tcpend.Grace, end).Stop()
-	if _, clientLeft := errors.AsType[*net.OpError](err); !clientLeft {
-		client.Flush(ctx)
-	} else if <-sent != nil { // the end of the call says that the guest has got the client's last words
-		_, _ = io.Copy(io.Discard, guest)
-		_ = guest.Wait()
-	}
-	return err
 }

@@ -21,6 +21,7 @@ import (
 	"fermata/protocol/attach"
 	"fermata/protocol/fault"
 	"fermata/protocol/fault/faultgrpc"
+	"fermata/protocol/login"
 )
 
 // portRig serves Attach as an agent does. Its guest is a listener on loopback.
@@ -31,22 +32,42 @@ type portRig struct {
 	service *net.TCPListener
 	local   *net.TCPListener // for Forward.Serve
 	failed  chan error
+	keys    login.Keys
+
+	// Tests may set these before they connect:
+	piped    chan pipeConn // gets the guest's end of each connection, which then has no buffer
+	oldAgent bool
 }
 
+// pipeConn is an attach.Duplex without buffers.
+type pipeConn struct {
+	net.Conn
+	out net.Conn
+}
+
+func (c pipeConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+func (c pipeConn) CloseWrite() error           { return c.out.Close() }
+func (c pipeConn) Close() error                { return errors.Join(c.Conn.Close(), c.out.Close()) }
+
 func newPortRig(t *testing.T) *portRig {
-	r := &portRig{t: t, failed: make(chan error, 16)}
+	r := &portRig{t: t, failed: make(chan error, 16), keys: login.Keys{User: "root", Secret: login.NewSecret()}}
 	r.service, r.local = r.listen(), r.listen()
 	r.must(r.service.SetDeadline(time.Now().Add(time.Minute)))
 	l, server := r.listen(), grpc.NewServer(append(faultgrpc.ServerOptions(), grpc.WaitForHandlers(true))...)
 	api.RegisterOperatorServer(server, r)
 	go func() { _ = server.Serve(l) }() // it ends with Stop
 	t.Cleanup(server.Stop)
-	conn, err := grpc.NewClient(l.Addr().String(),
+	r.call(l.Addr().String())
+	return r
+}
+
+// call makes a server the rig's coordinator.
+func (r *portRig) call(address string) {
+	conn, err := grpc.NewClient(address,
 		append(faultgrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	r.must(err)
-	t.Cleanup(func() { r.must(conn.Close()) })
+	r.t.Cleanup(func() { r.must(conn.Close()) })
 	r.op = api.NewOperatorClient(conn)
-	return r
 }
 
 func (r *portRig) must(err error) {
@@ -67,22 +88,40 @@ func (r *portRig) Attach(stream attach.Stream) error {
 	if _, err := attach.Target(stream); err != nil {
 		return err
 	}
-	guest, err := net.DialTCP("tcp", nil, r.service.Addr().(*net.TCPAddr))
+	guest, err := r.dialGuest()
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&api.AttachReply{}); err != nil {
+	if err := stream.Send(&api.AttachReply{Keys: r.keys.Marshal(), TakesEnd: !r.oldAgent}); err != nil {
 		return errors.Join(err, guest.Close())
 	}
-	return attach.Serve(stream.Context(), stream, tcpend.New(guest))
+	return attach.Serve(stream.Context(), stream, guest)
+}
+
+func (r *portRig) dialGuest() (attach.Duplex, error) {
+	if r.piped != nil {
+		var near, far pipeConn
+		near.Conn, far.out = net.Pipe()
+		far.Conn, near.out = net.Pipe()
+		r.piped <- far
+		return near, nil
+	}
+	guest, err := net.DialTCP("tcp", nil, r.service.Addr().(*net.TCPAddr))
+	if err != nil {
+		return nil, err
+	}
+	return tcpend.New(guest), nil
 }
 
 // forward serves the local port until stop is called, or the test ends.
-func (r *portRig) forward() (stop func()) {
+func (r *portRig) forward() (stop func()) { return r.serve(Forward{Port: 80}) }
+
+func (r *portRig) serve(f Forward) (stop func()) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var serving sync.WaitGroup
 	serving.Go(func() {
-		if err := (Forward{Port: 80}).Serve(ctx, r.op, Guest{}, r.local, func(err error) { r.failed <- err }); err != nil {
+		ports := NewPorts(r.op, Guest{"demo", "a"}, "")
+		if err := errors.Join(f.Serve(ctx, ports, r.local, func(err error) { r.failed <- err }), ports.Close()); err != nil {
 			r.t.Error(err)
 		}
 	})
@@ -174,6 +213,50 @@ func TestForward_StopsASenderWhosePeerHasClosed(t *testing.T) {
 		if !errors.Is(err, syscall.EPIPE) {
 			t.Errorf("the guest closes: %t; write: %v, want %v", guestCloses, err, syscall.EPIPE)
 		}
+	}
+}
+
+func TestForward_DeliversAnUploadWhoseClientHasClosed(t *testing.T) {
+	r := newPortRig(t)
+	r.piped = make(chan pipeConn, 1)
+	r.forward()
+	client := r.client()
+	guest := <-r.piped
+	limit := time.Now().Add(time.Minute)
+	_, err := io.WriteString(client, "upload")
+	r.must(errors.Join(err, client.Close(), guest.SetDeadline(limit), guest.out.SetDeadline(limit)))
+	_, err = guest.Write(make([]byte, 32<<20)) // more than the buffers take, so some of it meets the closed socket
+	r.must(err)
+	if got, err := io.ReadAll(guest); string(got) != "upload" || err != nil {
+		t.Errorf("read %q, %v; want the upload", got, err)
+	}
+	for err == nil {
+		_, err = io.WriteString(guest, "anybody there?")
+	}
+	if !errors.Is(err, io.ErrClosedPipe) {
+		t.Errorf("write: %v, want a closed connection", err)
+	}
+}
+
+func TestForward_CarriesHalfClosedConnectionsToAnyAgent(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		r := newPortRig(t)
+		r.oldAgent = old
+		r.forward()
+		r.wantBothEnds(r.connect())
+	}
+}
+
+// wantBothEnds has first send some words and their end, and then second.
+func (r *portRig) wantBothEnds(first, second *net.TCPConn) {
+	r.t.Helper()
+	for range 2 {
+		_, err := io.WriteString(first, "all of it")
+		r.must(errors.Join(err, first.CloseWrite()))
+		if got, err := io.ReadAll(second); string(got) != "all of it" || err != nil {
+			r.t.Errorf("read %q, %v; want all, and its end", got, err)
+		}
+		first, second = second, first
 	}
 }
 

@@ -36,7 +36,7 @@ var errNotSetUp = errors.New("cannot log in")
 type Session struct {
 	op     api.OperatorClient
 	guest  Guest
-	conn   *attach.Conn
+	conn   *netConn
 	client *ssh.Client
 	end    func()        // ends the call
 	closed chan struct{} // closed when the connection has ended
@@ -82,12 +82,14 @@ func logIn(ctx context.Context, op api.OperatorClient, g Guest, user string, pat
 }
 
 // open calls heard whenever the guest has sent something.
-func (s *Session) open(ctx context.Context, user string, heard func()) (err error) {
+func (s *Session) open(ctx context.Context, user string, heard func()) error {
 	target := &api.AttachTarget{Cluster: s.guest.Cluster, Guest: s.guest.Name, Port: SSHPort, Keys: true}
-	if s.conn, err = attach.Dial(ctx, s.op, target); err != nil {
+	call, err := attach.Dial(ctx, s.op, target)
+	if err != nil {
 		return err
 	}
-	switch s.client, err = sshlogin.Over(netConn{s.conn, heard}, s.conn.Keys, user); {
+	s.conn = &netConn{Conn: call, heard: heard}
+	switch s.client, err = sshlogin.Over(s.conn, call.Keys, user); {
 	case err == nil:
 		return nil
 	case errors.Is(err, sshlogin.ErrHostKey):
@@ -114,11 +116,22 @@ func (s *Session) Instance() string {
 	return hex.EncodeToString(digest[:8])
 }
 
-// Close logs out.
+// Close logs out. It waits a moment for the guest's node, but not for the guest.
 func (s *Session) Close() error {
-	s.end()
+	defer s.end()
+	defer time.AfterFunc(graceTime, s.end).Stop()
+	s.conn.hangUp()
 	<-s.closed
 	return nil
+}
+
+func (s *Session) hasEnded() bool {
+	select {
+	case <-s.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 // callError returns why the coordinator or the node has ended the connection, or nil if they have not.
@@ -134,11 +147,16 @@ func (s *Session) explain(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// A request returns once the connection has proved to be alive or dead.
+	return cmp.Or(s.check(), err)
+}
+
+// check returns once the connection has proved to be alive, or why it is dead.
+func (s *Session) check() error {
 	if _, _, broken := s.client.SendRequest("keepalive@openssh.com", true, nil); broken == nil {
-		return err
+		return nil
 	}
-	_ = s.Close()
+	s.end()
+	<-s.closed
 	return cmp.Or(s.callError(), fault.WithHint(fault.New(fault.Unknown, "the guest has closed the connection"),
 		s.seeConsole()))
 }
@@ -147,15 +165,38 @@ func (s *Session) explain(ctx context.Context, err error) error {
 type netConn struct {
 	*attach.Conn
 	heard func()
+
+	writing sync.Mutex // a call has one writer at a time; its end interrupts that
+	hungUp  bool       // guarded by writing
 }
 
-func (c netConn) Read(p []byte) (int, error) {
+func (c *netConn) Read(p []byte) (int, error) {
 	defer c.heard()
 	return c.Conn.Read(p)
 }
 
-func (netConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (netConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (netConn) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
-func (netConn) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
-func (netConn) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }
+func (c *netConn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if c.hungUp {
+		return len(p), nil // after an error, ssh would cancel the call before its end has reached the guest
+	}
+	return c.Conn.Write(p)
+}
+
+// hangUp ends the connection in the ordinary way. Read fails when that is done.
+func (c *netConn) hangUp() {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if !c.hungUp {
+		c.hungUp = true
+		_ = c.CloseWrite() // it never fails
+		c.Abort(context.Canceled)
+	}
+}
+
+func (*netConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (*netConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (*netConn) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
+func (*netConn) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
+func (*netConn) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }

@@ -15,17 +15,29 @@ import (
 
 func newForwardCommand(o *operator) *cobra.Command {
 	return o.Reads(&cobra.Command{
-		Use:   "forward CLUSTER[/GUEST] PORTS...",
+		Use:   "forward [USER@]CLUSTER[/GUEST] PORTS...",
 		Short: "Forward TCP ports of this machine to a guest",
 		Long: `Forward TCP ports of this machine to a guest, until you interrupt the command.
 
-PORTS is [[ADDRESS:]LOCAL:]PORT. ADDRESS is 127.0.0.1 by default, where every
-user of this machine can connect. LOCAL equals PORT by default, and 0 takes a
-free one. The service must listen on the guest's address, not only on loopback.
+PORTS is [[ADDRESS:]LOCAL:][localhost:]PORT. ADDRESS is 127.0.0.1 by default,
+where every user of this machine can connect. LOCAL equals PORT by default, and
+0 takes a free one.
 
-Connections outlast checkpoints. A rollback resets them, and new ones work.`,
-		Example: `  fermata forward sim/g1 8888
-  fermata forward sim/g1 8080:80 0:5432`,
+PORT alone is at the guest's address on its network, which needs a gateway. A
+reset on either side reaches the other as a reset.
+
+localhost:PORT is for a service that listens only on the guest's loopback
+address, as Jupyter does. 127.0.0.1 or [::1] may stand for localhost. These
+connections go through a login, as with ssh -L, so the guest needs cloud_init
+and an sshd that forwards ports. USER@CLUSTER logs in as another user. SSH
+cannot carry a reset: if the client or the service breaks off, the other reads
+an ordinary end.
+
+Connections outlast checkpoints. A rollback, a restart or a reboot resets them,
+and new ones work.`,
+		Example: `  fermata forward sim/g1 8080:80 0:5432
+  fermata forward sim/g1 localhost:8888
+  fermata forward sim/g1 9999:localhost:8888`,
 		Args:              atLeast(2),
 		ValidArgsFunction: o.completeSelection,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -52,11 +64,12 @@ func (o *operator) forward(ctx context.Context, conn *remote.Conn, sel access.Se
 	if err != nil {
 		return err
 	}
-	trial, err := access.Dial(ctx, conn, g, 0)
-	if err != nil {
+	serving, ctx := errgroup.WithContext(ctx)
+	ports := access.NewPorts(conn, g, sel.User)
+	defer func() { _ = ports.Close() }() // it never fails
+	if err := ports.Check(ctx, all); err != nil {
 		return err
 	}
-	_ = trial.Close() // it never fails
 	doc := view.Forwards{Cluster: g.Cluster, Guest: g.Name}
 	listeners := make([]*net.TCPListener, len(all))
 	for i, f := range all {
@@ -64,16 +77,15 @@ func (o *operator) forward(ctx context.Context, conn *remote.Conn, sel access.Se
 			return err
 		}
 		defer func() { _ = listeners[i].Close() }()
-		doc.Ports = append(doc.Ports, view.Forward{Local: listeners[i].Addr().String(), Port: f.Port})
+		doc.Ports = append(doc.Ports, view.Forward{Local: listeners[i].Addr().String(), Port: f.Port, Loopback: f.Loopback})
 	}
 	if err := o.Print(doc); err != nil {
 		return err
 	}
-	serving, ctx := errgroup.WithContext(ctx)
 	for i, f := range all {
 		serving.Go(func() error {
-			return f.Serve(ctx, conn, g, listeners[i], func(err error) {
-				o.Env.Notice("port %d of %s: %s", f.Port, g, text.Shown(err.Error()))
+			return f.Serve(ctx, ports, listeners[i], func(err error) {
+				o.Env.Notice("port %s of %s: %s", f.Target(), g, text.Shown(err.Error()))
 			})
 		})
 	}

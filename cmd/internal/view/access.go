@@ -3,6 +3,8 @@ package view
 import (
 	"fmt"
 	"io"
+	"net"
+	"strconv"
 
 	"fermata/cmd/internal/render"
 )
@@ -58,15 +60,20 @@ type Forwards struct {
 
 // Forward is one forwarded port.
 type Forward struct {
-	Local string `json:"local"` // HOST:PORT
-	Port  uint16 `json:"port"`
+	Local    string `json:"local"` // HOST:PORT
+	Port     uint16 `json:"port"`
+	Loopback string `json:"loopback"` // the guest's address that has the port, such as localhost; empty: that of its card
 }
 
 // WriteTable writes one line for each port.
 func (d Forwards) WriteTable(w io.Writer) error {
 	rows := render.NewRows("LOCAL", "GUEST", "PORT")
 	for _, f := range d.Ports {
-		rows.Add(f.Local, d.Cluster+"/"+d.Guest, f.Port)
+		port := strconv.Itoa(int(f.Port))
+		if f.Loopback != "" {
+			port = net.JoinHostPort(f.Loopback, port)
+		}
+		rows.Add(f.Local, d.Cluster+"/"+d.Guest, port)
 	}
 	return rows.Write(w)
 }

@@ -1,0 +1,118 @@
+package access
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/sync/singleflight"
+
+	"fermata/internal/tcpend"
+	"fermata/protocol/api"
+	"fermata/protocol/attach"
+	"fermata/protocol/fault"
+)
+
+// Ports leads to the TCP ports of a guest. Those on its loopback addresses share one login, which it renews when that
+// has ended.
+//
+// Concurrency: safe for use by several goroutines.
+type Ports struct {
+	op    api.OperatorClient
+	guest Guest
+	user  string
+
+	logins  singleflight.Group
+	session atomic.Pointer[Session] // the latest
+}
+
+// NewPorts returns Ports that log in as user, if they have to; see Login.
+func NewPorts(op api.OperatorClient, g Guest, user string) *Ports {
+	return &Ports{op: op, guest: g, user: user}
+}
+
+// Check returns an error if the guest does not run, or refuses the login that one of the forwards needs. It leaves the
+// ports alone, whose services may start later. The login ends soon after ctx.
+func (p *Ports) Check(ctx context.Context, forwards []Forward) error {
+	for _, f := range forwards {
+		if f.Loopback != "" {
+			_, err := p.login(ctx)
+			return err
+		}
+	}
+	trial, err := Dial(ctx, p.op, p.guest, 0)
+	if err != nil {
+		return err
+	}
+	return trial.Close()
+}
+
+// Close logs out. All other calls must have returned.
+func (p *Ports) Close() error {
+	if s := p.session.Load(); s != nil {
+		return s.Close()
+	}
+	return nil
+}
+
+func (p *Ports) dial(ctx context.Context, f Forward) (tcpend.End, error) {
+	if f.Loopback != "" {
+		return p.dialLoopback(ctx, f)
+	}
+	conn, err := Dial(ctx, p.op, p.guest, f.Port)
+	switch {
+	case err == nil:
+		return callEnd{conn}, nil
+	case isRefusal(err, f):
+		f.Loopback = "localhost"
+		return nil, fault.WithHint(err, "if the service listens only on the guest's loopback address, forward "+f.String())
+	default:
+		return nil, err
+	}
+}
+
+// isRefusal reports whether the guest has refused the port of f. Only the text tells that from a daemon that is down.
+func isRefusal(err error, f Forward) bool {
+	return strings.Contains(err.Error(), "port "+f.Target()) && strings.HasSuffix(err.Error(), "connection refused")
+}
+
+func (p *Ports) dialLoopback(ctx context.Context, f Forward) (tcpend.End, error) {
+	for again := true; ; again = false {
+		s, err := p.login(ctx)
+		if err != nil {
+			return nil, err
+		}
+		// The attempt may be the first to find that the guest has lost the login.
+		if t, err := s.openTunnel(f.Loopback, f.Port); err == nil || !again || !s.hasEnded() {
+			return t, err
+		}
+	}
+}
+
+// login returns a session that was alive just now. Callers at the same time share one attempt, and its failure.
+func (p *Ports) login(ctx context.Context) (*Session, error) {
+	_, err, _ := p.logins.Do("", func() (any, error) {
+		if s := p.session.Load(); s != nil && !s.hasEnded() {
+			return nil, nil
+		}
+		s, err := Login(ctx, p.op, p.guest, p.user)
+		if err == nil {
+			p.session.Store(s)
+		}
+		return nil, err
+	})
+	return p.session.Load(), err
+}
+
+// callEnd is a connection to a port of a guest's card, as a tcpend.End.
+type callEnd struct{ *attach.Conn }
+
+// Flush has the node end the call, because nothing else tells that the data have arrived.
+func (c callEnd) Flush(ctx context.Context) {
+	c.Abort(net.ErrClosed)
+	select {
+	case <-c.Done():
+	case <-ctx.Done():
+	}
+}
