@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/coordinator/spec"
@@ -23,7 +24,7 @@ import (
 )
 
 func newUpCommand(o *operator) *cobra.Command {
-	var f upFlags
+	var f upspec.Flags
 	var file string
 	var waits bool
 	var timeout time.Duration
@@ -46,7 +47,7 @@ the cluster keeps running, so that you can look at its console and its screen.`,
   fermata up -f cluster.yaml`,
 		Args: verb.Names("[CLUSTER]"),
 	}
-	described := f.flags()
+	described := f.Define()
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if timeout <= 0 {
 			return app.Usagef("--timeout %s: want a positive duration", timeout)
@@ -78,13 +79,13 @@ the cluster keeps running, so that you can look at its console and its screen.`,
 }
 
 // specToUp returns the canonical specification from the file, or else from the flags in described.
-func (o *operator) specToUp(ctx context.Context, f *upFlags, described *pflag.FlagSet, file string,
+func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pflag.FlagSet, file string,
 	args []string) (canonical []byte, err error) {
 	if file == "" {
-		if len(args) == 0 || f.image == "" {
+		if len(args) == 0 || !f.HasImage() {
 			return nil, app.Usagef("give CLUSTER and --image, or --file")
 		}
-		return f.spec(args[0])
+		return f.Spec(args[0])
 	}
 	described.VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed {

@@ -1,4 +1,5 @@
-package cluster
+// Package upspec turns the flags of "fermata up" into the specification of a cluster.
+package upspec
 
 import (
 	"errors"
@@ -19,8 +20,8 @@ import (
 	"fermata/protocol/typed"
 )
 
-// upFlags holds the flags of "up" that describe a cluster.
-type upFlags struct {
+// Flags holds the flags that describe a cluster.
+type Flags struct {
 	image, memory, diskSize, firmware, accel string
 	count, vcpus                             int
 	user, userData                           string
@@ -28,7 +29,8 @@ type upFlags struct {
 	nat                                      bool
 }
 
-func (f *upFlags) flags() *pflag.FlagSet {
+// Define returns the flags whose values f receives.
+func (f *Flags) Define() *pflag.FlagSet {
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
 	set.StringVar(&f.image, "image", "", "`name` of the base image")
 	set.IntVar(&f.count, "count", 1, "number of guests")
@@ -74,8 +76,11 @@ type (
 	}
 )
 
-// spec returns the canonical specification of the cluster.
-func (f *upFlags) spec(cluster string) ([]byte, error) {
+// HasImage reports whether --image was given, without which the flags describe nothing.
+func (f *Flags) HasImage() bool { return f.image != "" }
+
+// Spec returns the canonical specification of the cluster.
+func (f *Flags) Spec(cluster string) ([]byte, error) {
 	seed, err := f.cloudInit()
 	if err != nil {
 		return nil, err
@@ -118,7 +123,7 @@ func flagOf(path string) string {
 	return "--" + strings.ReplaceAll(key, "_", "-")
 }
 
-func (f *upFlags) cloudInit() (c spec.CloudInit, err error) {
+func (f *Flags) cloudInit() (c spec.CloudInit, err error) {
 	c.User = f.user
 	if f.userData != "" {
 		if c.UserData, err = readText("--user-data", f.userData); err != nil {
