@@ -114,9 +114,10 @@ func TestCopy_NamesAFullDiskAndKeepsTheOldFile(t *testing.T) {
 	randomFile(t, small+"/big", 10, 0o644)
 	before := filesBelow(t, small)
 
-	wantEnd(t, fermata(t, s, "cp", big, "demo/a:"+small), 8, "demo/a:"+small+"/big: no space left on the guest's disk")
+	wantEnd(t, fermata(t, s, "cp", big, "demo/a:"+small), 8, "demo/a:"+small+"/big: no space left on the guest's disk; "+
+		"delete files in the guest, or move to a larger disk: fermata image save, then fermata up --disk-size")
 	wantFiles(t, small, before)
-	wantEnd(t, fermata(t, s, "cp", "demo/a:big", small), 8, small+"/big: no space left on device")
+	wantEnd(t, fermata(t, s, "cp", "demo/a:big", small), 8, small+"/big: no space left on device\n")
 	wantFiles(t, small, before)
 }
 

@@ -166,7 +166,7 @@ func TestWait_OutlastsABootAndNamesWhoIsMissing(t *testing.T) {
 	}
 	guests.Refuse("a", 1000)
 	r := fermata(t, s, "cluster", "wait", "demo/a", "--timeout", "2s")
-	wantEnd(t, r, 12, "no login after 2s to a; guest a: port 22: connection refused; its image needs cloud-init and sshd")
+	wantEnd(t, r, 12, "no login after 2s to a; guest a: port 22: connection refused; ")
 	wantEnd(t, fermata(t, s, "cluster", "wait", "demo/c"), 3, "no guest c")
 }
 

@@ -19,29 +19,34 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 		"private": "-----BEGIN OPENSSH PRIVATE KEY-----\nhidden\n", "cut.pub": "ssh-ed25519 AAAAC3Nza\n", "empty": "# none\n",
 		"bare.yaml": "packages: [git]\n", "large": "#!" + strings.Repeat("x", 1<<16), "latin": "#!/bin/sh\n# caf\xe9\n",
 		"host.yaml": "#cloud-config\nssh_keys: {ed25519_private: hidden}\n",
+		"shut.yaml": "{name: sim, guests: [{name: a, memory: 1GiB, disks: [{name: d, image: i}]}]}",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for line, want := range map[string]string{
-		"sim":                                   "give CLUSTER and --image",
-		"Sim_1 --image i":                       "CLUSTER: ",
-		"sim --image i.qcow2":                   "--image: ",
-		"sim --image i --count 0":               "--count: ",
-		"sim --image i --memory 4GB":            "--memory: ",
-		"sim --image i --disk-size 1":           "--disk-size: ",
-		"sim --image i --firmware efi":          "not one of auto, bios, uefi",
-		"sim --image i --timeout 0s":            "--timeout",
-		"sim -f D/bare.yaml --count 2":          "--count cannot be combined with --file",
-		"sim --image i --ssh-key D/private":     "is a private key",
-		"sim --image i --ssh-key D/cut.pub":     "--ssh-key: is not a public key",
-		"sim --image i --ssh-key D/empty":       "holds no key",
-		"sim --image i --ssh-key D/missing":     "no such file",
-		"sim --image i --user-data D/bare.yaml": "--user-data: cloud-init would ignore it",
-		"sim --image i --user-data D/large":     "more than 65536 bytes",
-		"sim --image i --user-data D/latin":     "is not text in UTF-8",
-		"sim --image i --user-data D/host.yaml": "would replace the cluster's host key",
+		"sim":                                          "give CLUSTER and --image",
+		"Sim_1 --image i":                              "CLUSTER: ",
+		"sim --image i.qcow2":                          "--image: ",
+		"sim --image i --count 0":                      "--count: ",
+		"sim --image i --memory 4GB":                   "--memory: ",
+		"sim --image i --disk-size 1":                  "--disk-size: ",
+		"sim --image i --firmware efi":                 "not one of auto, bios, uefi",
+		"sim --image i --cpu max":                      "--cpu: ",
+		"sim --image i --cpu x86-64-v3":                "is a level, not a model; --cpu host",
+		"sim --image i --wait-cloud-init --wait=false": "cannot be combined with --wait=false",
+		"-f D/shut.yaml --wait-cloud-init":             "needs guests with cloud_init",
+		"sim --image i --timeout 0s":                   "--timeout",
+		"sim -f D/bare.yaml --count 2":                 "--count cannot be combined with --file",
+		"sim --image i --ssh-key D/private":            "is a private key",
+		"sim --image i --ssh-key D/cut.pub":            "--ssh-key: is not a public key",
+		"sim --image i --ssh-key D/empty":              "holds no key",
+		"sim --image i --ssh-key D/missing":            "no such file",
+		"sim --image i --user-data D/bare.yaml":        "--user-data: cloud-init would ignore it",
+		"sim --image i --user-data D/large":            "more than 65536 bytes",
+		"sim --image i --user-data D/latin":            "is not text in UTF-8",
+		"sim --image i --user-data D/host.yaml":        "would replace the cluster's host key",
 	} {
 		server := operatortest.New(t)
 		args := append([]string{"up"}, strings.Fields(line)...)

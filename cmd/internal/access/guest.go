@@ -16,6 +16,10 @@ import (
 // maxNamed is more guests than a cluster has.
 const maxNamed = 4096
 
+// LargerDisk is the hint for a guest whose disk is full.
+const LargerDisk = "delete files in the guest, or move to a larger disk: " +
+	"fermata image save, then fermata up --disk-size (see fermata up --help)"
+
 // Guest names a guest.
 type Guest struct{ Cluster, Name string }
 

@@ -231,7 +231,7 @@ func (l logins) Await(ctx context.Context, guests []jobscript.Guest) error {
 	for _, g := range guests {
 		all = append(all, access.Guest{Cluster: l.cluster, Name: g.Name})
 	}
-	err = access.Wait(ctx, conn, all, l.bootTime, nil)
+	err = access.Wait{Timeout: l.bootTime, Longer: "--boot-time gives it longer"}.For(ctx, conn, all)
 	if err != nil && ctx.Err() == nil {
 		// The guests are not to blame if this coordinator has gone meanwhile.
 		if _, gone := access.Guests(ctx, conn, l.cluster); gone != nil {

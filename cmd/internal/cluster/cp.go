@@ -19,6 +19,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
 
 // copiesAtOnce limits the guests that "cp" serves at a time. All data passes this machine and the coordinator.
@@ -146,7 +147,11 @@ func (p copyPlan) with(ctx context.Context, conn *remote.Conn, g access.Guest, s
 	}
 	defer func() { _ = s.Close() }()
 	if !p.out {
-		return s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show})
+		copied, err := s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show})
+		if fault.ClassOf(err) == fault.NoSpace {
+			err = fault.WithHint(err, access.LargerDisk)
+		}
+		return copied, err
 	}
 	if len(p.Names) != 1 {
 		p.to = filepath.Join(p.to, g.Name)

@@ -26,7 +26,7 @@ import (
 func newUpCommand(o *operator) *cobra.Command {
 	var f upspec.Flags
 	var file string
-	var waits bool
+	var waits, cloudInit bool
 	var timeout time.Duration
 	c := &cobra.Command{
 		Use:   "up [CLUSTER]",
@@ -40,10 +40,30 @@ cloud-init gives them their names and the keys for "fermata ssh".
 With --file, a specification describes the cluster, and CLUSTER replaces its
 name. The command waits only for guests that have cloud_init and a gateway.
 
-If the start fails, the cluster is deleted again. If a guest accepts no login,
-the cluster keeps running, so that you can look at its console and its screen.`,
+A guest accepts logins before cloud-init has run its user data. The command says
+if that is still going on. With --wait-cloud-init, it waits for the end, and its
+status is 2 if cloud-init has failed.
+
+If the start fails, the cluster is deleted again. If a guest is not ready in
+time, the cluster keeps running: look at its console and its screen, or wait on
+with "fermata cluster wait". "fermata down" undoes this command.
+
+Without KVM, the processor is x86-64-v2 by default. For an image that needs
+x86-64-v3, such as RHEL 10, give --cpu host, which has all that the nodes can
+emulate. --cpu also takes a model of QEMU with flags, like the key cpu.
+
+A disk keeps its size. To move to a larger one, end the programs in the guest,
+save its disk as an image, and boot a new cluster from that:
+
+  fermata image save grown sim/g1
+  fermata up sim2 --image grown --disk-size 40GiB
+
+cloud-init then grows the root file system, but needs some free space for that.
+Only files move, not memory, and each new guest gets those of the saved one.
+The old cluster keeps running until you take it down.`,
 		Example: `  fermata up sim --image debian --count 3
   fermata up sim --image debian --memory 8GiB --user-data setup.yaml
+  fermata up sim --image debian --user-data setup.yaml --wait-cloud-init
   fermata up -f cluster.yaml`,
 		Args: verb.Names("[CLUSTER]"),
 	}
@@ -51,6 +71,9 @@ the cluster keeps running, so that you can look at its console and its screen.`,
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if timeout <= 0 {
 			return app.Usagef("--timeout %s: want a positive duration", timeout)
+		}
+		if cloudInit && !waits {
+			return app.Usagef("--wait-cloud-init cannot be combined with --wait=false")
 		}
 		canonical, err := o.specToUp(c.Context(), &f, described, file, args)
 		if err != nil {
@@ -60,10 +83,14 @@ the cluster keeps running, so that you can look at its console and its screen.`,
 		if err != nil {
 			return err
 		}
+		guests, unseen := withLogins(s)
+		if cloudInit && (len(guests) == 0 || unseen) {
+			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
+		}
 		return o.call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {
 			cluster, err := o.createAndStart(c.Context(), conn, s.Name, canonical)
-			if err == nil && waits {
-				err = o.awaitLogins(c.Context(), conn, s, timeout)
+			if err == nil && waits && len(guests) > 0 {
+				err = o.awaitBoot(c.Context(), conn, guests, timeout, cloudInit)
 			}
 			if err != nil {
 				return err
@@ -74,6 +101,7 @@ the cluster keeps running, so that you can look at its console and its screen.`,
 	c.Flags().AddFlagSet(described)
 	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
 	c.Flags().BoolVar(&waits, "wait", true, "wait for logins")
+	c.Flags().BoolVar(&cloudInit, "wait-cloud-init", false, "also wait for the end of cloud-init")
 	c.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "how long to wait")
 	return o.Follows(c)
 }
@@ -131,7 +159,7 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 	case event.GetCluster() == nil:
 		return nil, wrongResult(event)
 	case watched.unbootable != nil:
-		return nil, fault.New(fault.Invalid, "guest %s: %s (the cluster stays until you stop and delete it)",
+		return nil, fault.New(fault.Invalid, "guest %s: %s (the cluster stays until fermata down)",
 			text.Shown(watched.unbootable.GetGuest()), text.Shown(watched.unbootable.GetText()))
 	}
 	return event.GetCluster(), nil
@@ -153,20 +181,28 @@ func (w *bootWatch) Recv() (*api.Event, error) {
 	return event, err
 }
 
-// awaitLogins waits for the guests that can have a login.
-func (o *operator) awaitLogins(ctx context.Context, conn *remote.Conn, s *spec.Spec, timeout time.Duration) error {
-	var guests []access.Guest
+// withLogins returns the guests that can have a login. unseen reports whether others have cloud_init, too.
+func withLogins(s *spec.Spec) (guests []access.Guest, unseen bool) {
 	for _, g := range s.Guests {
 		if g.CloudInit != nil && s.HasGateway(g) {
 			guests = append(guests, access.Guest{Cluster: s.Name, Name: g.Name})
+		} else if g.CloudInit != nil {
+			unseen = true
 		}
 	}
-	if len(guests) == 0 {
-		return nil
+	return guests, unseen
+}
+
+// awaitBoot waits for guests that have just begun to boot.
+func (o *operator) awaitBoot(ctx context.Context, conn *remote.Conn, guests []access.Guest, timeout time.Duration,
+	cloudInit bool) error {
+	awaited, ready := "logins", "accepts logins"
+	if cloudInit {
+		awaited, ready = "logins and the end of cloud-init", "is ready"
 	}
 	o.Env.OnInterrupt("the guests keep running")
-	o.Env.Notice("the guests are booting; waiting up to %s for logins", timeout)
-	err := access.Wait(ctx, conn, guests, timeout, func(g access.Guest) { o.Env.Notice("%s accepts logins", g) })
+	o.Env.Notice("the guests are booting; waiting up to %s for %s", timeout, awaited)
+	err := o.awaitGuests(ctx, conn, guests, timeout, cloudInit, func(g access.Guest) { o.Env.Notice("%s %s", g, ready) })
 	if err != nil {
 		return fmt.Errorf("it keeps running, but: %w", err)
 	}

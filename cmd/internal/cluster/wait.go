@@ -2,13 +2,16 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/cloudinit"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -18,14 +21,22 @@ import (
 
 func newClusterWaitCommand(o *operator) *cobra.Command {
 	var timeout time.Duration
+	var cloudInit bool
 	c := &cobra.Command{
 		Use:   "wait CLUSTER[/GUESTS]",
-		Short: "Wait until guests accept a login",
+		Short: "Wait until guests accept a login, or cloud-init has ended",
 		Long: `Wait until guests accept a login.
 
 GUESTS is a list such as g1,g[4-7]; without it, all are meant. When the time is
-up, the error names the guests that are not ready, and the reason.`,
-		Example:           `  fermata cluster wait sim --timeout 10m`,
+up, the error names the guests that are not ready, and the reason. It also says
+whether the console of such a guest still grows, as in a slow boot.
+
+A guest accepts logins before cloud-init has run its user data. --cloud-init
+also waits for the end of that. If cloud-init has failed in the guest's present
+boot, the command prints the cause, and its status is 2. Without the flag, this
+is only a warning. A guest in which cloud-init does not run is ready at once.`,
+		Example: `  fermata cluster wait sim --timeout 10m
+  fermata cluster wait sim/g1 --cloud-init`,
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeSelection,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -43,7 +54,7 @@ up, the error names the guests that are not ready, and the reason.`,
 				if err != nil {
 					return err
 				}
-				if err := o.waitShown(ctx, conn, guests, timeout); err != nil {
+				if err := o.waitShown(ctx, conn, guests, timeout, cloudInit); err != nil {
 					return err
 				}
 				names := each(guests, func(g access.Guest) string { return g.Name })
@@ -52,11 +63,13 @@ up, the error names the guests that are not ready, and the reason.`,
 		},
 	}
 	c.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "give up after this time")
+	c.Flags().BoolVar(&cloudInit, "cloud-init", false, "also wait for the end of cloud-init")
 	return o.Follows(c)
 }
 
-// waitShown is access.Wait with a display of its progress.
-func (o *operator) waitShown(ctx context.Context, conn *remote.Conn, all []access.Guest, limit time.Duration) error {
+// waitShown is awaitGuests with a display of its progress.
+func (o *operator) waitShown(ctx context.Context, conn *remote.Conn, all []access.Guest, limit time.Duration,
+	cloudInit bool) error {
 	display, err := progress.New(ctx, o.Progress, o.Env.Stderr, o.Env.Terminal)
 	if err != nil {
 		return err
@@ -68,8 +81,28 @@ func (o *operator) waitShown(ctx context.Context, conn *remote.Conn, all []acces
 		display.Event(&api.Event{Step: "login", Text: fmt.Sprintf("%d of %d guests are ready", ready, len(all))})
 	}
 	show()
-	return access.Wait(ctx, conn, all, limit, func(access.Guest) {
+	return o.awaitGuests(ctx, conn, all, limit, cloudInit, func(access.Guest) {
 		ready++
 		show()
 	})
+}
+
+// awaitGuests waits for logins, and on request for cloud-init. Otherwise it says where that runs or has failed.
+func (o *operator) awaitGuests(ctx context.Context, conn *remote.Conn, all []access.Guest, limit time.Duration,
+	cloudInit bool, ready func(access.Guest)) error {
+	runs := map[access.Guest]bool{}
+	w := access.Wait{Timeout: limit, CloudInit: access.LookAtCloudInit, Ready: func(g access.Guest, unsettled error) {
+		ready(g)
+		if runs[g] = errors.Is(unsettled, cloudinit.ErrRuns); unsettled != nil && !runs[g] {
+			o.Env.Notice("warning: guest %s: %s", g.Name, unsettled)
+		}
+	}}
+	if cloudInit {
+		w.CloudInit = access.AwaitCloudInit
+	}
+	err := w.For(ctx, conn, all)
+	if busy := slices.DeleteFunc(slices.Clone(all), func(g access.Guest) bool { return !runs[g] }); len(busy) > 0 {
+		o.Env.Notice("cloud-init was still running at the login; to wait for its end, use %s", access.WaitCommand(busy, true))
+	}
+	return err
 }

@@ -32,20 +32,6 @@ if [ "$owner" != "$1" ]; then
 fi
 [ ! -L "$state/begun" ] || printf 'begun\0%s\0%s' "$(readlink "$state/job")" "$(readlink "$state/dir")"`
 
-// cloudInitScript prints the result of cloud-init, or "late" after $2 seconds. All attempts share that time, whose
-// beginning it keeps under the name $1.
-const cloudInitScript = `command -v cloud-init >/dev/null && [ -d /run/cloud-init ] || exit 0
-until [ -e /run/cloud-init/result.json ]; do
-	read -r now idle </proc/uptime
-	if [ -z "$since" ] && ! since=$(readlink "$state/$1"); then
-		since=${now%.*}
-		mkdir -p "$state" && ln -s "$since" "$state/$1"
-	fi
-	[ $((${now%.*} - since)) -lt "$2" ] || { printf late; exit; }
-	sleep 1
-done
-cat /run/cloud-init/result.json`
-
 // prepareScript makes the working directory, $1. It says whether the guest has its listing, $2, or else whether the
 // directory has the mark of the token $3.
 const prepareScript = `mkdir -p -- "$1" || exit

@@ -61,6 +61,12 @@ func WithGuests(t testing.TB) (*Server, *Guests) {
 // Home returns the directory in which relative paths of sftp start.
 func (g *Guests) Home(guest string) string { return filepath.Join(g.Dir, guest) }
 
+// Bin returns the directory in which the guests first look for programs. It does not exist at first.
+func (g *Guests) Bin() string { return filepath.Join(g.Dir, "bin") }
+
+// CloudInit returns the directory that a guest sees as /run/cloud-init. It does not exist at first.
+func (g *Guests) CloudInit(guest string) string { return filepath.Join(g.Dir, "cloud-init-"+guest) }
+
 // Refuse makes a guest refuse its next n connections.
 func (g *Guests) Refuse(guest string, n int) {
 	g.mu.Lock()
@@ -127,12 +133,13 @@ func (g *Guests) sshd(guest string) (net.Conn, error) {
 	near, far := os.NewFile(uintptr(pair[0]), "near"), os.NewFile(uintptr(pair[1]), "far")
 	defer func() { _, _ = near.Close(), far.Close() }()
 	const script = `mount -t tmpfs none /run && mount -t tmpfs none /var/log && mkdir /run/sshd &&
-		mount -t proc none /proc && exec "$(command -v sshd)" "$@"`
-	cmd := exec.Command("sh", "-c", script, "sh",
+		ln -s "$0" /run/cloud-init && mount -t proc none /proc && exec "$(command -v sshd)" "$@"`
+	cmd := exec.Command("sh", "-c", script, g.CloudInit(guest),
 		"-i", "-f", os.DevNull, "-E", filepath.Join(g.Dir, "log"), "-h", filepath.Join(g.Dir, "host_key"),
 		"-o", "AuthorizedKeysFile="+filepath.Join(g.Dir, "authorized_keys"), "-o", "StrictModes=no",
 		"-o", "PrintLastLog=no", "-o", "PrintMotd=no", "-o", "Subsystem=sftp internal-sftp -d "+g.Home(guest),
-		"-o", fmt.Sprintf("SetEnv=GUEST=%s HOME=%s", guest, g.Home(guest)))
+		"-o", fmt.Sprintf("SetEnv=GUEST=%s HOME=%s PATH=%s:/usr/sbin:/usr/bin:/sbin:/bin",
+			guest, g.Home(guest), g.Bin()))
 	cmd.Stdin, cmd.Stdout = far, far
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}
 	if err := cmd.Start(); err != nil {

@@ -42,6 +42,10 @@ type Server struct {
 	Old bool
 	// Silent makes TakeCheckpoint end without a result. Set it before the first call.
 	Silent bool
+	// Edit changes a cluster before a call uses it, and Prints returns further output of all consoles. Both are optional,
+	// and may be called by several goroutines. Set them before the first call.
+	Edit   func(*api.Cluster)
+	Prints func() string
 
 	guests atomic.Pointer[Guests] // see WithGuests
 
@@ -109,6 +113,9 @@ func (s *Server) note(m proto.Message) error {
 func (s *Server) cluster(name string) (*api.Cluster, error) {
 	for _, c := range Clusters() {
 		if c.GetName() == name {
+			if s.Edit != nil {
+				s.Edit(c)
+			}
 			return c, nil
 		}
 	}
@@ -355,7 +362,11 @@ func (s *Server) Console(r *api.ConsoleRequest, stream grpc.ServerStreamingServe
 	if _, err := s.cluster(r.GetCluster()); err != nil {
 		return err
 	}
-	for _, chunk := range []string{"\x1b]0;title\abooting\r\n", "ready\r\n"} {
+	chunks := []string{"\x1b]0;title\abooting\r\n", "ready\r\n"}
+	if s.Prints != nil {
+		chunks = append(chunks, s.Prints())
+	}
+	for _, chunk := range chunks {
 		if err := stream.Send(&api.ConsoleChunk{Data: []byte(chunk)}); err != nil {
 			return err
 		}

@@ -49,6 +49,12 @@ func (f *Failure) Error() string {
 // FaultClass implements fault.Classified.
 func (*Failure) FaultClass() string { return fault.Invalid.String() }
 
+// Killed reports whether err is the Failure of a script that a signal has ended, as a shutdown of its guest does.
+func Killed(err error) bool {
+	failure, is := errors.AsType[*Failure](err)
+	return is && failure.Status > 128
+}
+
 // Line returns the command line that runs a script.
 func Line(body string, args ...string) string {
 	return text.Command(append([]string{"sh", "-c", body, "fermata"}, args...)...)

@@ -22,11 +22,11 @@ import (
 
 // Flags holds the flags that describe a cluster.
 type Flags struct {
-	image, memory, diskSize, firmware, accel string
-	count, vcpus                             int
-	user, userData                           string
-	sshKeys                                  []string
-	nat                                      bool
+	image, memory, diskSize, firmware, accel, cpu string
+	count, vcpus                                  int
+	user, userData                                string
+	sshKeys                                       []string
+	nat                                           bool
 }
 
 // Define returns the flags whose values f receives.
@@ -36,6 +36,7 @@ func (f *Flags) Define() *pflag.FlagSet {
 	set.IntVar(&f.count, "count", 1, "number of guests")
 	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
 	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
+	set.StringVar(&f.cpu, "cpu", "", "CPU `model` of QEMU, or host")
 	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: the image's)")
 	set.StringVar(&f.firmware, "firmware", "auto", "auto, bios or uefi")
 	set.StringVar(&f.accel, "accel", "auto", "auto, kvm or tcg")
@@ -63,6 +64,7 @@ type (
 		Count     int                 `yaml:"count"`
 		Memory    string              `yaml:"memory"`
 		VCPUs     int                 `yaml:"vcpus"`
+		CPU       string              `yaml:"cpu,omitempty"`
 		Accel     string              `yaml:"accel"`
 		Firmware  string              `yaml:"firmware"`
 		Disks     []upDisk            `yaml:"disks"`
@@ -81,6 +83,9 @@ func (f *Flags) HasImage() bool { return f.image != "" }
 
 // Spec returns the canonical specification of the cluster.
 func (f *Flags) Spec(cluster string) ([]byte, error) {
+	if level := strings.ReplaceAll(strings.ToLower(f.cpu), "_", "-"); strings.HasPrefix(level, "x86-64") {
+		return nil, app.Usagef("--cpu: %q is a level, not a model; --cpu host gives the highest that the nodes have", f.cpu)
+	}
 	seed, err := f.cloudInit()
 	if err != nil {
 		return nil, err
@@ -90,9 +95,10 @@ func (f *Flags) Spec(cluster string) ([]byte, error) {
 		lan.Outside = "allow"
 	}
 	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{{
-		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, Accel: f.accel, Firmware: f.firmware,
-		Disks: []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}},
-		NICs:  []map[string]string{{"network": lan.Name}}, CloudInit: seed,
+		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, CPU: f.cpu, Accel: f.accel,
+		Firmware: f.firmware,
+		Disks:    []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}},
+		NICs:     []map[string]string{{"network": lan.Name}}, CloudInit: seed,
 	}}})
 	if err != nil {
 		return nil, err
