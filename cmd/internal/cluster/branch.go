@@ -38,7 +38,7 @@ A branch is a cluster like any other, but begins without policies for automatic
 checkpoints and recovery. Branches of one checkpoint on one node share their
 memory until they write to it. Guests with a vmgenid device learn that they are
 copies, and Linux then draws new random numbers. Remove a branch with "fermata
-cluster stop" and "cluster delete".
+down".
 
 For --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
 		Example: `  fermata branch sim@7 --as trial

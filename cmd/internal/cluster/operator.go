@@ -30,6 +30,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 	op := &operator{o}
 	return []*cobra.Command{
 		newUpCommand(op),
+		newDownCommand(op),
 		newClusterCommand(op),
 		newAdoptCommand(op),
 		newReleaseCommand(op),

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"fermata/cmd/internal/operatortest"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// harmOf returns the requests to s that destroy something.
+func harmOf(s *operatortest.Server) string {
+	var all []string
+	for _, request := range s.Requests() {
+		switch r := request.(type) {
+		case *api.StopClusterRequest:
+			all = append(all, "stop")
+		case *api.DeleteClusterRequest:
+			all = append(all, map[bool]string{false: "delete", true: "force"}[r.GetForce()])
+		case *api.DeleteCheckpointRequest:
+			all = append(all, r.GetId())
+		case *api.InjectRequest:
+			if !r.GetDryRun() {
+				all = append(all, r.GetFault().GetKind())
+			}
+		}
+	}
+	return strings.Join(all, " ")
+}
+
+func TestDown_ChangesOnlyWhatWasAsked(t *testing.T) {
+	stopped := func(c *api.Cluster) {
+		c.State, c.DesiredState = api.ClusterState_CLUSTER_STATE_STOPPED, api.ClusterState_CLUSTER_STATE_STOPPED
+		c.Leftovers = nil
+	}
+	var created atomic.Int64
+	for _, c := range []struct {
+		line          string
+		edit          func(*api.Cluster)
+		status        int
+		says, changes string
+	}{
+		{"demo", nil, 0, "", "stop delete"},
+		{"demo --force", nil, 0, "", "stop force"},
+		{"demo", stopped, 0, "", "delete"},
+		{"demo --delete-checkpoints --dry-run", nil, 0, "", ""},
+		// This coordinator keeps listing what it has deleted.
+		{"demo --delete-checkpoints", nil, 6, "has stored demo@1 meanwhile", "stop force demo@1 demo@2 demo@10"},
+		{"dmeo", nil, 3, "no cluster dmeo", ""},
+		{"demo --force", func(c *api.Cluster) { c.Guests[1].Adopted = true }, 2, "use fermata release", ""},
+		{"demo --force", func(c *api.Cluster) { c.Job = &api.Job{Id: "7"} }, 2, "belongs to a batch job", ""},
+		{"demo", func(c *api.Cluster) { c.CreatedUnixNs = created.Add(1) }, 11, "created or started it meanwhile", ""},
+	} {
+		s := operatortest.New(t)
+		s.Edit = c.edit
+		wantEnd(t, fermata(t, s, slices.Concat([]string{"down"}, strings.Fields(c.line))...), c.status, c.says)
+		if got := harmOf(s); got != c.changes {
+			t.Errorf("down %s has sent %q, want %q", c.line, got, c.changes)
+		}
+	}
+}
+
+func TestDown_AsksWithItsPlan(t *testing.T) {
+	s := operatortest.New(t)
+	said, err := asked(t, s, "n\n", "down", "demo", "--delete-checkpoints")
+	const want = "this ends 2 guests and discards their disks, deletes cluster demo, permanently deletes 3 checkpoints"
+	if fault.ClassOf(err) != fault.Aborted || !strings.Contains(said, want) || harmOf(s) != "" {
+		t.Errorf("%q, %v, after the requests %q", said, err, harmOf(s))
+	}
+	if _, err := asked(t, s, "y\n", "down", "demo"); err != nil || harmOf(s) != "stop delete" {
+		t.Errorf("%v, after the requests %q", err, harmOf(s))
+	}
+}

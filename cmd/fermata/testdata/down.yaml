@@ -1,0 +1,12 @@
+cluster: demo
+dry_run: false
+existed: true
+ended_guests:
+  - a
+  - b
+deleted_checkpoints: []
+kept_checkpoints:
+  - demo@1
+  - demo@2
+  - demo@10
+freed_bytes: 0
