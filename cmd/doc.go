@@ -16,6 +16,7 @@
 //	access      logins to guests: commands, files and ports
 //	upspec      the specification that the flags of "up" stand for
 //	teardown    the removal of a cluster, for "down"
+//	reboot      the reboot of one guest, and its evidence
 //	cloudinit   whether cloud-init has ended in a guest, and how
 //	attempt     the course of one attempt of a job, for any batch system
 //	jobscript   the command that a job runs in its first guest

@@ -43,6 +43,7 @@ func TestRegister(t *testing.T) {
 	t.Run("Porcupine finds a planted bug", r.isNotLinearizable)
 	t.Run("a campaign finds and shrinks it", r.findsAndShrinks)
 	t.Run("the repaired register passes that campaign", r.passesWhenRepaired)
+	t.Run("a member reboots", r.rebootsAMember)
 	t.Run("the samples are valid", r.checksSamples)
 }
 

@@ -6,4 +6,4 @@ keys:
 state: ended
 begun: "2023-11-14T22:13:21Z"
 by: operator ada
-hits: 0
+hits: 1

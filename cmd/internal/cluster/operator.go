@@ -31,6 +31,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 	return []*cobra.Command{
 		newUpCommand(op),
 		newDownCommand(op),
+		newRebootCommand(op),
 		newClusterCommand(op),
 		newAdoptCommand(op),
 		newReleaseCommand(op),

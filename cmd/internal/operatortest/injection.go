@@ -24,6 +24,9 @@ func injections() []*api.Injection {
 func (s *Server) Inject(_ context.Context, r *api.InjectRequest) (*api.Injection, error) {
 	made := injections()[1]
 	made.Fault, made.Active, made.Hits = r.GetFault(), r.GetFault().GetForMs() > 0, 0
+	if r.GetFault().GetKind() == "reset" && !r.GetDryRun() {
+		made.Hits = 1
+	}
 	if r.GetFault().GetKind() != "partition" {
 		made.Links = nil
 	}

@@ -16,6 +16,7 @@ import (
 	"net/mail"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 
@@ -28,6 +29,8 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: access SEED")
 	}
+	// A shell ignores these for a program in the background. With a handler, our children do not inherit that.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT, syscall.SIGQUIT)
 	log.Fatal(run(os.Args[1]))
 }
 
