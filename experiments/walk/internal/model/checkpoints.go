@@ -105,7 +105,7 @@ func (m *Model) judgeDrains(t Turn) error {
 
 // givenUp reports whether somebody has asked to delete a checkpoint, or a later one that has replaced it.
 func (m *Model) givenUp(t Turn, c Checkpoint) bool {
-	return slices.ContainsFunc(t.Deleted, func(id string) bool {
+	return slices.Contains(t.Purged, c.Cluster) || slices.ContainsFunc(t.Deleted, func(id string) bool {
 		return id == c.ID || c.Transient && m.known[id].Cluster == c.Cluster && m.known[id].Epoch > c.Epoch
 	})
 }

@@ -18,6 +18,7 @@ type Turn struct {
 	Restores []Restore
 	Boots    []Boot
 	Deleted  []string // checkpoints that somebody has tried to delete
+	Purged   []string // clusters of which somebody has tried to delete all checkpoints
 	Forced   []string // clusters whose undrained work somebody has given up, which still takes an event
 	Rules    []Rule   // that were applied or in force
 	Ticking  []string // clusters with a schedule, whose checkpoints may come and go unseen

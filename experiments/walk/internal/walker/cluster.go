@@ -2,6 +2,7 @@ package walker
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/experiments/walk/internal/model"
@@ -50,6 +51,48 @@ func (a *act) remove(cluster string) error {
 	if err != nil && unexcused(err) == nil && (!a.shared || a.oneIn(2)) {
 		a.note(func(t *turn) { t.Forced = append(t.Forced, cluster) })
 		return a.run("cluster delete %s --force", cluster)
+	}
+	return err
+}
+
+// down sometimes takes the checkpoints, too, whose data the branches must keep.
+func (a *act) down() error {
+	line, purges := "down "+a.cluster, a.oneIn(3)
+	if purges {
+		line += " --delete-checkpoints"
+	}
+	if a.oneIn(6) {
+		return a.run("%s --dry-run", line)
+	}
+	a.note(func(t *turn) {
+		if t.mayFall = true; purges {
+			t.Purged, t.Forced = append(t.Purged, a.cluster), append(t.Forced, a.cluster)
+		}
+	})
+	rep, err := a.call(command{line: line, reports: true, excuse: a.inDoubt})
+	if err != nil || a.shared {
+		return err
+	}
+	if purges && len(rep.Kept) > 0 {
+		return model.FailedStep.Found("fermata %s has kept %v", line, rep.Kept)
+	}
+	again, err := a.call(command{line: line, reports: true})
+	if err == nil && (again.Existed || !slices.Equal(again.Kept, rep.Kept)) {
+		return model.FailedStep.Found("fermata %s has kept %v, and then finds %+v", line, rep.Kept, again)
+	}
+	return err
+}
+
+// reboot has to force it, because the guests have no logins. One that it reports must have happened.
+func (a *act) reboot() error {
+	victim := a.pick(a.guests...)
+	a.note(func(t *turn) { t.Lossy = true })
+	rep, err := a.call(command{
+		line:   fmt.Sprintf("reboot %s/%s --force", a.cluster, victim),
+		failed: func(from time.Time) { a.noteBoot(model.Span{From: from}, victim) },
+	})
+	if err == nil {
+		a.noteBoot(rep.span, victim)
 	}
 	return err
 }

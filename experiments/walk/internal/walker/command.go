@@ -61,6 +61,8 @@ type report struct {
 	FramesInjected   int    `json:"frames_injected"`
 	Loads            []struct{ Way, Reason string }
 	Branches         []report
+	Existed          bool
+	Kept             []string `json:"kept_checkpoints"`
 
 	span model.Span // of the command
 }

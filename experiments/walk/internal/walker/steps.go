@@ -58,6 +58,8 @@ var steps = []step{
 	{"boot", plan.Work, 2, claims, restorePoints, (*act).boot},
 	{"node-drain", plan.Work, 4, claims, slices.Concat(roundPoints, restorePoints), (*act).drainNode},
 	{"delete-cluster", plan.Work, 4, saved | undrained | claims | onRepo, drainPoints, (*act).deleteCluster},
+	{"down", plan.Work, 4, saved | undrained | claims | onRepo | onLazy, drainPoints, (*act).down},
+	{"reboot", plan.Work, 3, onRound, nil, (*act).reboot},
 
 	{"delete", plan.Work, 8, saved | onRepo, nil, (*act).deleteCheckpoint},
 	{"prune", plan.Work, 16, saved | staple | reveals, nil, (*act).prune},
