@@ -5,12 +5,15 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
 	// grace is how long the peer of a guest may take to receive the bytes that came before a reset.
 	grace = 10 * time.Second
+	// patience is that time for the guest, which may be paused, or its answers held.
+	patience = 24 * time.Hour
 	// maxDiscard is how much an end may send to one that has gone, before it has taken the last bytes of that one. It is
 	// more than the buffers on the way hold, so that a service can echo them.
 	maxDiscard = 64 << 20
@@ -31,7 +34,7 @@ type End interface {
 // Splice copies both ways, with a buffer of the given size for each, and closes the ends. If one breaks, the other gets
 // what had arrived from it, and is then closed. If ctx ends, both are closed at once.
 //
-// The guest may take any time for those last bytes, because it may be paused, or its answers held. Its peer has 10 s.
+// The guest has a day for those last bytes, and its peer 10 s. If the guest has refused bytes, no ordinary end follows.
 // Splice returns why the guest's end has broken, unless the peer's has done so before.
 func Splice(ctx context.Context, guest, peer End, bufferBytes int) error {
 	ctx, abort := context.WithCancel(ctx)
@@ -40,8 +43,8 @@ func Splice(ctx context.Context, guest, peer End, bufferBytes int) error {
 	defer closeBoth()
 	context.AfterFunc(ctx, closeBoth)
 
-	s := &splice{bufferBytes: bufferBytes, abort: abort, broken: make(chan *side, 4)}
 	g, p := newSide(guest), newSide(peer)
+	s := &splice{guest: g, bufferBytes: bufferBytes, abort: abort, broken: make(chan *side, 4)}
 	go func() {
 		defer close(s.broken)
 		var back sync.WaitGroup
@@ -52,11 +55,9 @@ func Splice(ctx context.Context, guest, peer End, bufferBytes int) error {
 	first := <-s.broken
 	switch first {
 	case p:
-		g.flush(ctx)
+		g.flush(ctx, patience)
 	case g:
-		limited, cancel := context.WithTimeout(ctx, grace)
-		defer cancel()
-		p.flush(limited)
+		p.flush(ctx, grace)
 	}
 	abort()
 	for range s.broken { // until both directions have ended
@@ -69,6 +70,7 @@ func Splice(ctx context.Context, guest, peer End, bufferBytes int) error {
 
 // splice is what the two directions of a Splice share.
 type splice struct {
+	guest       *side
 	bufferBytes int
 	abort       func()
 	broken      chan *side // has room for a report of each end from each direction
@@ -79,7 +81,8 @@ type side struct {
 	End
 	written    chan struct{} // closed by endWriting, when nothing more is written to it
 	endWriting func()
-	err        error // that its reader has met before the abort
+	refuses    atomic.Bool // a write to it has failed
+	err        error       // that its reader has met before the abort
 }
 
 func newSide(e End) *side {
@@ -88,7 +91,9 @@ func newSide(e End) *side {
 }
 
 // flush waits until s has got the last bytes of the other end.
-func (s *side) flush(ctx context.Context) {
+func (s *side) flush(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	select {
 	case <-s.written:
 		s.Flush(ctx)
@@ -111,13 +116,15 @@ func (s *splice) carry(ctx context.Context, to, from *side) {
 		case n > 0:
 			if _, err := to.Write(buf[:n]); err != nil {
 				gone = true
+				to.refuses.Store(true)
 				s.broken <- to
 				to.endWriting()
 			}
 		}
 	}
 	if errors.Is(err, io.EOF) {
-		if !gone {
+		// The writes of the peer succeed while they are discarded, so only a reset can tell it of that.
+		if !gone && (from != s.guest || !from.refuses.Load()) {
 			_ = to.CloseWrite() // no byte is lost if it fails, and the opposite direction finds the reason
 		}
 		to.endWriting()

@@ -57,7 +57,7 @@ func leave(t *testing.T, leaving, other pipeEnd) {
 	must(t, err)
 }
 
-func TestSplice_KeepsTheLastWordsForAGuestHoweverLong(t *testing.T) {
+func TestSplice_KeepsTheLastWordsForAPausedGuest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		guest, peer, result := spliced(t)
 		leave(t, peer, guest)
@@ -88,6 +88,31 @@ func TestSplice_GivesUpOnAPeerThatDoesNotRead(t *testing.T) {
 		leave(t, guest, peer)
 		if err := <-result; time.Since(begun) != grace {
 			t.Errorf("ended with %v after %s, want %s", err, time.Since(begun), grace)
+		}
+	})
+}
+
+func TestSplice_GivesUpOnAGuestThatDoesNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		guest, peer, result := spliced(t)
+		begun := time.Now()
+		leave(t, peer, guest)
+		if err := <-result; time.Since(begun) != patience {
+			t.Errorf("ended with %v after %s, want %s", err, time.Since(begun), patience)
+		}
+	})
+}
+
+func TestSplice_ResetsAPeerWhoseBytesTheGuestHasRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		guest, peer, _ := spliced(t)
+		_, err := io.WriteString(guest, "answer")
+		must(t, errors.Join(err, guest.CloseWrite(), guest.PipeReader.Close()))
+		_, err = io.WriteString(peer, "upload")
+		must(t, err)
+		synctest.Wait()
+		if got, err := io.ReadAll(peer); string(got) != "answer" || !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("read %q, %v; want the answer, and a reset", got, err)
 		}
 	})
 }
