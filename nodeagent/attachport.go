@@ -46,12 +46,13 @@ func servePort(
 	defer cancel(nil)
 	output := &watchedOutput{Duplex: conn}
 	watching.Go(func() {
+		var loss error // at the previous look, so that output from before it has had time to arrive
 		for before := output.steps.Load(); wait.For(ctx, lossLook) == nil; {
 			now := output.steps.Load()
-			if err := lossOf(g, resets); err != nil && now == before && now%2 == 1 { // the caller has got all output
-				cancel(err)
+			if loss != nil && now == before && now%2 == 1 { // the caller has got all output
+				cancel(loss)
 			}
-			before = now
+			before, loss = now, lossOf(g, resets)
 		}
 	})
 	err := attach.Serve(ctx, stream, output)
