@@ -131,10 +131,14 @@ func (c *Conn) Abort(cause error) {
 	if !c.takesEnd {
 		time.AfterFunc(abortTime, c.cancel)
 	}
-	if c.takesEnd || !c.writeEnded {
+	if c.MayAbort() {
 		_ = c.stream.Send(&api.AttachRequest{Abort: true}) // fails if the call has ended, which has reset the guest, too
 	}
 }
+
+// MayAbort reports false if Abort could cut the guest's input short, and the guest would take that for its end. That is
+// so after CloseWrite with an agent of release 78b78aa6. It counts as writing.
+func (c *Conn) MayAbort() bool { return c.takesEnd || !c.writeEnded }
 
 // Wait returns when the guest has got all that was written. Call it once Read has returned io.EOF.
 // Somebody has to call CloseWrite or Abort.

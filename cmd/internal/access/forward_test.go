@@ -297,3 +297,20 @@ func TestPipe_PassesOnResetsAfterTheirData(t *testing.T) {
 		t.Errorf("got %q, %v; want half an answer, and an error (unknown-outcome)", &out, err)
 	}
 }
+
+// An old agent would end the guest's input in the ordinary way if the call were given up.
+func TestForward_NeverAbortsAWholeUploadThroughAnOldAgent(t *testing.T) {
+	r := newPortRig(t)
+	r.oldAgent, r.piped = true, make(chan pipeConn, 1)
+	conn, err := Dial(t.Context(), r.op, Guest{"demo", "a"}, 80)
+	r.must(err)
+	guest := <-r.piped
+	_, err = io.WriteString(conn, "upload")
+	r.must(errors.Join(err, conn.CloseWrite()))
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if (callEnd{conn}).Flush(ended); conn.Err() != nil {
+		t.Errorf("the call was aborted: %v", conn.Err())
+	}
+	r.must(guest.Close())
+}

@@ -110,7 +110,9 @@ type callEnd struct{ *attach.Conn }
 
 // Flush has the node end the call, because nothing else tells that the data have arrived.
 func (c callEnd) Flush(ctx context.Context) {
-	c.Abort(net.ErrClosed)
+	if c.MayAbort() { // otherwise the guest ends the call
+		c.Abort(net.ErrClosed)
+	}
 	select {
 	case <-c.Done():
 	case <-ctx.Done():
