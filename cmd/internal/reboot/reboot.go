@@ -26,6 +26,8 @@ import (
 const (
 	// poll is the time between two looks at the guest's state.
 	poll = 250 * time.Millisecond
+	// mostLooks bounds those that find no state. Each has waited for the node.
+	mostLooks = 10
 	// loginPause is the time between two logins that look for a new boot. They slow the shutdown down.
 	loginPause = 10 * time.Second
 
@@ -125,8 +127,21 @@ func (p *Plan) state(ctx context.Context) (*api.GuestStatus, error) {
 
 // Check returns an error if the guest has ended, or a rollback has replaced it and so may have undone its reboot.
 func (p *Plan) Check(ctx context.Context) error {
-	_, err := p.state(ctx)
+	_, err := p.knownState(ctx)
 	return err
+}
+
+// knownState is state, but outlasts a busy QEMU, whose state its node gives as unknown.
+func (p *Plan) knownState(ctx context.Context) (g *api.GuestStatus, _ error) {
+	looks := 0
+	err := wait.Until(ctx, poll, func() (_ bool, err error) {
+		g, err = p.state(ctx)
+		if looks++; fault.ClassOf(err) == fault.Unavailable && looks < mostLooks {
+			return false, nil
+		}
+		return true, err
+	})
+	return g, err
 }
 
 // Reset presses the guest's reset button, and returns when QEMU has confirmed that.
@@ -168,7 +183,7 @@ func (p *Plan) orderly(ctx context.Context, user string) error {
 		helpers.Wait()
 	}()
 	// Because the login outlasts this look, no earlier reset can be taken for ours.
-	before, err := p.state(ctx)
+	before, err := p.knownState(ctx)
 	if err != nil {
 		return err
 	}
