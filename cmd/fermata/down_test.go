@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -34,9 +35,9 @@ func harmOf(s *operatortest.Server) string {
 func TestDown_ChangesOnlyWhatWasAsked(t *testing.T) {
 	stopped := func(c *api.Cluster) {
 		c.State, c.DesiredState = api.ClusterState_CLUSTER_STATE_STOPPED, api.ClusterState_CLUSTER_STATE_STOPPED
-		c.Leftovers = nil
 	}
 	var created atomic.Int64
+	cutOff := func(c *api.Cluster) { c.Leftovers = []*api.GuestStatus{{Name: "b", Node: "node3"}} }
 	for _, c := range []struct {
 		line          string
 		edit          func(*api.Cluster)
@@ -45,6 +46,8 @@ func TestDown_ChangesOnlyWhatWasAsked(t *testing.T) {
 	}{
 		{"demo", nil, 0, "", "stop delete"},
 		{"demo --force", nil, 0, "", "stop force"},
+		{"demo", cutOff, 7, "these guests may still run: b on node3", "stop"},
+		{"demo --force", cutOff, 0, "", "stop force"},
 		{"demo", stopped, 0, "", "delete"},
 		{"demo --delete-checkpoints --dry-run", nil, 0, "", ""},
 		// This coordinator keeps listing what it has deleted.
@@ -55,7 +58,11 @@ func TestDown_ChangesOnlyWhatWasAsked(t *testing.T) {
 		{"demo", func(c *api.Cluster) { c.CreatedUnixNs = created.Add(1) }, 11, "created or started it meanwhile", ""},
 	} {
 		s := operatortest.New(t)
-		s.Edit = c.edit
+		s.Edit = func(cluster *api.Cluster) {
+			if cluster.Leftovers = nil; c.edit != nil {
+				c.edit(cluster)
+			}
+		}
 		wantEnd(t, fermata(t, s, slices.Concat([]string{"down"}, strings.Fields(c.line))...), c.status, c.says)
 		if got := harmOf(s); got != c.changes {
 			t.Errorf("down %s has sent %q, want %q", c.line, got, c.changes)
@@ -70,7 +77,9 @@ func TestDown_AsksWithItsPlan(t *testing.T) {
 	if fault.ClassOf(err) != fault.Aborted || !strings.Contains(said, want) || harmOf(s) != "" {
 		t.Errorf("%q, %v, after the requests %q", said, err, harmOf(s))
 	}
-	if _, err := asked(t, s, "y\n", "down", "demo"); err != nil || harmOf(s) != "stop delete" {
-		t.Errorf("%v, after the requests %q", err, harmOf(s))
+	s.Edit = func(c *api.Cluster) { c.Leftovers, c.CreatedUnixNs = nil, math.MaxInt64 }
+	said, err = asked(t, s, "y\n", "down", "demo")
+	if err != nil || harmOf(s) != "stop delete" || !strings.Contains(said, "keeps no work since its creation") {
+		t.Errorf("%q, %v, after the requests %q", said, err, harmOf(s))
 	}
 }

@@ -59,7 +59,7 @@ func TestOutput_Golden(t *testing.T) {
 		"cluster-policy-show":     {"cluster", "policy", "show", "demo"},
 		"cluster-policy-set":      {"cluster", "policy", "set", "demo", "--every", "5m", "--keep-daily", "0", "--keep-weekly", "2"},
 		"cluster-delete":          {"cluster", "delete", "demo"},
-		"down":                    {"down", "demo"},
+		"down":                    {"down", "demo", "--force"},
 		"down-dry-run":            {"down", "demo", "--delete-checkpoints", "--dry-run"},
 		"checkpoint":              {"checkpoint", "demo", "--label", "x"},
 		"checkpoints-list":        {"checkpoints", "list"},

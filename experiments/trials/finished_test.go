@@ -160,7 +160,7 @@ func TestFinishedGuests(t *testing.T) {
 }
 
 // plug connects node n2 or cuts it off, and waits until the coordinator has noticed.
-func (r finishingRig) plug(in bool) {
+func (r *rig) plug(in bool) {
 	r.Helper()
 	r.check(r.Plug(r.Context(), "n2", in))
 	waittest.Until(r, stepBudget, "the node to come or go", func() bool {

@@ -103,3 +103,26 @@ func (r *rig) moveToALargerDisk(up func(cluster, image string, more ...string) [
 	r.refused(fault.Invalid, []string{"size"}, up("shrunk", "large", "--disk-size", "4MiB")...)
 	r.refused(fault.NotFound, nil, "cluster", "show", "shrunk")
 }
+
+// TestDown_WithALostNode cuts off the node of one of two guests.
+func TestDown_WithALostNode(t *testing.T) {
+	r := newWaitingRig(t, 2, "--lease", fenceLease.String())
+	r.start()
+	r.must(nil, "image", "add", "halts", r.writeDisk("halts", map[int]string{0: "\xf4\xeb\xfd"}))
+	file := filepath.Join(r.Dir, "cluster.yaml")
+	const spec = "{name: trial, defaults: {memory: 16MiB, accel: tcg, disks: [{name: d, image: halts}]}, " +
+		"guests: [{name: a, node: n1}, {name: b, node: n2}]}"
+	r.check(os.WriteFile(file, []byte(spec), 0o644))
+	r.must(nil, "up", "-f", file)
+	r.plug(false)
+	r.refused(fault.Unavailable, []string{"may still run: b on n2", "--force"}, "down", r.cluster)
+	var got struct {
+		Ended       []string `json:"ended_guests"`
+		Unconfirmed []string `json:"unconfirmed_guests"`
+	}
+	if r.must(&got, "down", r.cluster, "--force", "-o", "json"); fmt.Sprint(got) != "{[a] [b on n2]}" {
+		r.Errorf("down --force reports %+v", got)
+	}
+	r.refused(fault.NotFound, nil, "cluster", "show", r.cluster)
+	r.plug(true)
+}

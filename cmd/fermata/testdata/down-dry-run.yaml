@@ -4,6 +4,7 @@ existed: true
 ended_guests:
   - a
   - b
+unconfirmed_guests: []
 deleted_checkpoints:
   - demo@1
   - demo@2

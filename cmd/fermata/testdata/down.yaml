@@ -4,6 +4,8 @@ existed: true
 ended_guests:
   - a
   - b
+unconfirmed_guests:
+  - a on node3
 deleted_checkpoints: []
 kept_checkpoints:
   - demo@1

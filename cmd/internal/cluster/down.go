@@ -26,6 +26,9 @@ The checkpoints stay, so "fermata restart" brings the cluster back. The newest
 transient one is drained first, and replaces those before it. If that fails, the
 cluster stays, stopped, unless you give --force.
 
+The cluster also stays if a node does not confirm the end of a guest. --force
+deletes it all the same. Nothing ends that guest then, so power its node off.
+
 --delete-checkpoints also deletes all checkpoints under this name, even those
 with a label, and those of earlier clusters. It works after the cluster has
 gone, too. Images and branches always stay, and keep their data.
@@ -64,7 +67,7 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 		})
 	}
 	c.Flags().BoolVar(&req.DeleteCheckpoints, "delete-checkpoints", false, "also delete all its checkpoints")
-	c.Flags().BoolVar(&req.Force, "force", false, "give up undrained transient checkpoints")
+	c.Flags().BoolVar(&req.Force, "force", false, "give up what is on nodes that do not answer")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show what would go and what would stay")
 	return o.Follows(c)
 }

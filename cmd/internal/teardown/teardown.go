@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fermata/cmd/internal/view"
 	"fermata/coordinator/history"
@@ -21,15 +22,15 @@ import (
 type Request struct {
 	Cluster           string
 	DeleteCheckpoints bool
-	Force             bool // give up transient checkpoints that cannot be drained
+	Force             bool // give up transient checkpoints that cannot be drained, and guests on silent nodes
 }
 
 // Plan is a request that may be carried out, and what it has found.
 type Plan struct {
 	Request
 	op          api.OperatorClient
-	found       *api.Cluster // nil: it is gone already
-	checkpoints []string     // oldest first
+	found       *api.Cluster      // nil: it is gone already
+	checkpoints []*api.Checkpoint // oldest first
 }
 
 // New changes nothing. It refuses clusters whose guests belong to somebody else.
@@ -52,17 +53,23 @@ func (p *Plan) find(ctx context.Context) (*api.Cluster, error) {
 	return p.op.GetCluster(ctx, &api.GetClusterRequest{Name: p.Cluster})
 }
 
-func (p *Plan) list(ctx context.Context) ([]string, error) {
+func (p *Plan) list(ctx context.Context) ([]*api.Checkpoint, error) {
 	reply, err := p.op.ListCheckpoints(ctx, &api.ListCheckpointsRequest{Cluster: p.Cluster})
 	if err != nil && fault.ClassOf(err) != fault.NotFound {
 		return nil, fmt.Errorf("list its checkpoints: %w", err)
 	}
-	all, ids := reply.GetCheckpoints(), []string{}
+	all := reply.GetCheckpoints()
 	slices.SortFunc(all, func(a, b *api.Checkpoint) int { return cmp.Compare(a.GetEpoch(), b.GetEpoch()) })
+	return all, nil
+}
+
+func (p *Plan) listIDs(ctx context.Context) ([]string, error) {
+	all, err := p.list(ctx)
+	ids := []string{}
 	for _, c := range all {
 		ids = append(ids, c.GetId())
 	}
-	return ids, nil
+	return ids, err
 }
 
 // wasDeleted reports whether the history remembers the deletion of the cluster.
@@ -96,14 +103,19 @@ func (p *Plan) stops() bool {
 // Forecast returns what Execute would return if nothing changed meanwhile.
 func (p *Plan) Forecast() view.Down {
 	d := view.Down{Cluster: p.Cluster, DryRun: true, Existed: p.found != nil, Guests: []string{},
-		Deleted: []string{}, Kept: p.checkpoints}
+		Unconfirmed: []string{}, Deleted: []string{}, Kept: []string{}}
 	for _, g := range p.found.GetGuests() {
 		if p.stops() {
 			d.Guests = append(d.Guests, g.GetName())
 		}
 	}
-	if slices.Sort(d.Guests); p.DeleteCheckpoints {
-		d.Deleted, d.Kept = d.Kept, d.Deleted
+	slices.Sort(d.Guests)
+	for i, c := range p.checkpoints {
+		if replaced := c.GetLevel() == api.LevelTransient && i < len(p.checkpoints)-1; replaced || p.DeleteCheckpoints {
+			d.Deleted = append(d.Deleted, c.GetId())
+		} else {
+			d.Kept = append(d.Kept, c.GetId())
+		}
 	}
 	return d
 }
@@ -125,12 +137,23 @@ func (p *Plan) Question() string {
 		return ""
 	case len(p.checkpoints) == 0:
 		does = append(does, "leaves nothing of it, because it has no checkpoint")
-	case p.Force:
-		does = append(does, "keeps only those of its "+count+" that are stable or can be drained")
 	default:
-		does = append(does, "keeps only its "+count)
+		does = append(does, p.keeps(p.checkpoints[len(p.checkpoints)-1]))
 	}
 	return "this " + strings.Join(does, ", ")
+}
+
+// keeps says what the newest checkpoint saves of the cluster's work.
+func (p *Plan) keeps(newest *api.Checkpoint) string {
+	if newest.GetCreatedUnixNs() < p.found.GetCreatedUnixNs() {
+		return "keeps no work since its creation, because " + newest.GetId() + " is older than that"
+	}
+	taken := time.Unix(0, newest.GetCreatedUnixNs()).UTC().Format(time.DateTime)
+	keeps := fmt.Sprintf("keeps its work only up to %s of %sZ", newest.GetId(), taken)
+	if p.Force && newest.GetLevel() == api.LevelTransient {
+		keeps += ", if that can be drained"
+	}
+	return keeps
 }
 
 // Steps are those parts of a teardown whose progress the caller shows.
@@ -149,19 +172,19 @@ func (p *Plan) Execute(ctx context.Context, steps Steps) (d view.Down, err error
 	d = p.Forecast()
 	d.DryRun, d.Deleted = false, []string{}
 	if p.stops() {
-		if err := steps.Stop(ctx); err != nil {
-			return d, fmt.Errorf("stop it: %w", err)
+		if err := p.stop(ctx, steps, &d); err != nil {
+			return d, err
 		}
 	}
 	// It takes no more checkpoints now, and no other cluster can have its name yet.
-	own, err := p.list(ctx)
+	own, err := p.listIDs(ctx)
 	if err != nil {
 		return d, err
 	}
 	if p.found != nil {
 		dropped, err := steps.Delete(ctx, p.Force || p.DeleteCheckpoints)
 		if err != nil {
-			return d, fmt.Errorf("its guests have ended, but it stays: %w", err)
+			return d, fmt.Errorf("it is stopped, but stays: %w", err)
 		}
 		d.Deleted = append(d.Deleted, dropped...)
 	}
@@ -170,7 +193,7 @@ func (p *Plan) Execute(ctx context.Context, steps Steps) (d view.Down, err error
 		d.FreedBytes, err = p.deleteAll(ctx, own, steps.Deleting)
 	}
 	if err == nil {
-		d.Kept, err = p.list(ctx)
+		d.Kept, err = p.listIDs(ctx)
 	}
 	isBack := func(id string) bool { return slices.Contains(d.Deleted, id) }
 	if i := slices.IndexFunc(d.Kept, isBack); err == nil && i >= 0 {
@@ -180,7 +203,39 @@ func (p *Plan) Execute(ctx context.Context, steps Steps) (d view.Down, err error
 	if err != nil {
 		return d, fmt.Errorf("the cluster is deleted, but: %w", err)
 	}
+	d.Deleted = slices.DeleteFunc(own, func(id string) bool { return slices.Contains(d.Kept, id) })
 	return d, nil
+}
+
+// stop ends the guests, and notes in d those whose nodes have not confirmed that. Only the cluster's record keeps such
+// a guest from running on when its node is back, so it takes force to go on.
+func (p *Plan) stop(ctx context.Context, steps Steps, d *view.Down) error {
+	failure := steps.Stop(ctx)
+	after, err := p.find(ctx)
+	if err != nil {
+		return fmt.Errorf("stop it: %w", cmp.Or(failure, err))
+	}
+	unconfirmed := after.GetLeftovers()
+	if failure != nil {
+		silent := slices.DeleteFunc(after.GetGuests(), func(g *api.GuestStatus) bool {
+			return g.GetState() != api.GuestState_GUEST_STATE_UNKNOWN
+		})
+		if after.GetState() != api.ClusterState_CLUSTER_STATE_BROKEN || len(silent) == 0 {
+			return fmt.Errorf("stop it: %w", failure)
+		}
+		for _, g := range silent {
+			d.Guests = slices.DeleteFunc(d.Guests, func(name string) bool { return name == g.GetName() })
+		}
+		unconfirmed = append(unconfirmed, silent...)
+	}
+	for _, g := range unconfirmed {
+		d.Unconfirmed = append(d.Unconfirmed, g.GetName()+" on "+g.GetNode())
+	}
+	if len(unconfirmed) > 0 && !p.Force {
+		return fault.WithHint(fault.New(fault.Unavailable, "it stays, because these guests may still run: %s",
+			strings.Join(d.Unconfirmed, ", ")), "repeat the command when the node is back, or with --force if it is off")
+	}
+	return nil
 }
 
 // refresh looks at the cluster again, because a confirmation may have taken any time.
@@ -191,6 +246,15 @@ func (p *Plan) refresh(ctx context.Context) error {
 	}
 	stopped := !p.stops()
 	other := now != nil && (p.found == nil || now.GetCreatedUnixNs() != p.found.GetCreatedUnixNs())
+	if now == nil { // another one may have come and gone
+		ids, err := p.listIDs(ctx)
+		if err != nil {
+			return err
+		}
+		other = slices.ContainsFunc(ids, func(id string) bool {
+			return !slices.ContainsFunc(p.checkpoints, func(c *api.Checkpoint) bool { return c.GetId() == id })
+		})
+	}
 	if p.found = now; other || stopped && p.stops() {
 		return fault.WithHint(fault.New(fault.Aborted, "somebody has created or started it meanwhile"),
 			"nothing was changed; repeat the command if it is to go all the same")

@@ -2,6 +2,7 @@ package view
 
 import (
 	"io"
+	"strings"
 
 	"fermata/cmd/internal/render"
 	"fermata/internal/plural"
@@ -9,13 +10,14 @@ import (
 
 // Down is the output of "down". The lists of checkpoints begin with the oldest.
 type Down struct {
-	Cluster    string   `json:"cluster"`
-	DryRun     bool     `json:"dry_run"`
-	Existed    bool     `json:"existed"` // false: the cluster was deleted before
-	Guests     []string `json:"ended_guests"`
-	Deleted    []string `json:"deleted_checkpoints"`
-	Kept       []string `json:"kept_checkpoints"`
-	FreedBytes uint64   `json:"freed_bytes"`
+	Cluster     string   `json:"cluster"`
+	DryRun      bool     `json:"dry_run"`
+	Existed     bool     `json:"existed"` // false: the cluster was deleted before
+	Guests      []string `json:"ended_guests"`
+	Unconfirmed []string `json:"unconfirmed_guests"` // "GUEST on NODE": they may still run there
+	Deleted     []string `json:"deleted_checkpoints"`
+	Kept        []string `json:"kept_checkpoints"`
+	FreedBytes  uint64   `json:"freed_bytes"`
 }
 
 // WriteTable writes one line for the cluster, its guests, and each list of checkpoints.
@@ -31,6 +33,7 @@ func (d Down) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("cluster", d.Cluster+" ("+is+")")
 	f.Add(ended, joined(d.Guests))
+	f.Add("may still run", strings.Join(d.Unconfirmed, ", "))
 	f.Add(deleted, spanOf(d.Deleted))
 	f.Add(kept, spanOf(d.Kept))
 	if d.FreedBytes > 0 {

@@ -77,7 +77,9 @@ func (a *act) down() error {
 		return model.FailedStep.Found("fermata %s has kept %v", line, rep.Kept)
 	}
 	again, err := a.call(command{line: line, reports: true})
-	if err == nil && (again.Existed || !slices.Equal(again.Kept, rep.Kept)) {
+	// A pass of the rules for keeping checkpoints may still be under way. The model judges what it deletes.
+	isNew := func(id string) bool { return !slices.Contains(rep.Kept, id) }
+	if err == nil && (again.Existed || slices.ContainsFunc(again.Kept, isNew)) {
 		return model.FailedStep.Found("fermata %s has kept %v, and then finds %+v", line, rep.Kept, again)
 	}
 	return err
