@@ -40,20 +40,29 @@ echo "ça` + "\u00a0" + `: va" >/run/script
 --part--
 `
 
-// bootAgain boots the saved image, whose cloud-init has run before with other keys.
-func bootAgain(t terminal) {
+// clusterKeys returns the public keys of the cluster and its guests, one on a line.
+func clusterKeys(t terminal) string {
+	keys := t.run(`fermata ssh sim/g1 'cut -s -d" " -f2 .ssh/authorized_keys; cut -s -d" " -f3 /etc/ssh/ssh_known_hosts'`)
+	t.wantIn(keys, `\A(AAAA\S+\n){2}\z`)
+	return keys
+}
+
+// bootAgain boots the saved image from a larger disk. Its cloud-init has run before, with the old keys.
+func bootAgain(t terminal, old string) {
 	mustrun.Need(t, mustrun.OVMF)
-	t.run("fermata ssh sim/g1 'cut -s -d\" \" -f2 .ssh/authorized_keys; cut -s -d\" \" -f3 /etc/ssh/ssh_known_hosts' >old")
-	t.wantIn(t.run("cat old"), `\A(AAAA\S+\n){2}\z`)
-	t.run("fermata cluster stop sim; fermata cluster delete sim")
+	t.check(os.WriteFile(filepath.Join(t.dir, "old"), []byte(old), 0o600))
 	t.check(os.WriteFile(filepath.Join(t.dir, "data"), []byte(strings.ReplaceAll(ownData, "\n", "\r\n")), 0o600))
 	t.run("iconv -f UTF-8 -t UTF-16 data >user-data")
-	t.run("fermata up sim --image solver --memory 512MiB --firmware uefi --user staff --user-data user-data")
+	t.run("fermata up sim --image solver --memory 512MiB --firmware uefi --user staff --user-data user-data " +
+		"--disk-size 4GiB")
 	t.run("fermata checkpoint sim; fermata rollback sim")
-	t.run("fermata ssh root@sim/g1 'until [ -e /run/cloud-init/result.json ]; do sleep 1; done'")
+	t.run("fermata cluster wait sim --cloud-init")
+	t.wantIn(t.run("fermata ssh sim/g1 df --output=size -BG /"), ` 4G$`)
 	t.wantIn(t.run("fermata ssh sim/g1 'ssh g1 whoami; echo $SHELL; sudo ls /opt /sys/firmware; "+complaints+
 		"; cat .ssh/authorized_keys /run/script /etc/motd'"),
 		`^staff$`, `^/bin/bash$`, `^solver$`, `^efi$`, `^no warning$`, `AAAA own$`, "^ça\u00a0: va$", `^grüß g1$`)
 	t.wantIn(t.run("fermata ssh root@sim/g1 'ls /var/lib/cloud/instances; grep -rlFf - /root /home /etc/ssh; true' <old"),
 		`\Asim\.g1\.\w+\n\z`)
+	t.run("fermata ssh sim/g1 'echo kept >cached; sudo touch /run/gone'; fermata reboot sim/g1")
+	t.wantIn(t.run("fermata ssh sim/g1 '[ -e /run/gone ] || cat cached'"), `^kept$`)
 }

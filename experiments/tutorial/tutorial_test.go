@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fermata/experiments/guests"
+	"fermata/experiments/internal/world"
 	"fermata/experiments/labrun"
 	"fermata/protocol/mustrun"
 )
@@ -65,14 +66,19 @@ func (t terminal) wantIn(output string, patterns ...string) {
 	}
 }
 
-// newTerminal starts a lab, and returns a terminal in a directory with the cloud image.
+// newTerminal starts a lab whose outside has only a mirror, and returns a terminal in a directory with the cloud image.
 func newTerminal(t *testing.T) terminal {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Site, mustrun.SSH, mustrun.Tools)
 	term := terminal{T: t, dir: t.TempDir()}
-	image, err := guests.CloudImage(t.Context(), mustrun.GuestDir(t))
+	image, mirror, err := guests.StockImage(t.Context(), mustrun.GuestDir(t))
 	term.check(err)
 	term.check(os.Symlink(image, filepath.Join(term.dir, "debian-12-genericcloud-amd64.qcow2")))
-	lab, err := labrun.NewScratch(t.Context(), "", "tutorial", 4)
+	outside, err := world.New(world.Config{Dir: mirror, Names: []string{guests.MirrorName}})
+	term.check(err)
+	t.Cleanup(func() { term.check(outside.Close()) })
+	lab, err := labrun.NewScratchOf(t.Context(), "", "tutorial", 4, func(l *labrun.Lab) {
+		l.Prefix, l.Args = append(outside.Prefix(), l.Prefix...), append(l.Args, "--nat")
+	})
 	term.check(err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -87,14 +93,14 @@ func newTerminal(t *testing.T) terminal {
 	return term
 }
 
-// TestLong_Tutorial runs the commands of the tutorial, and then boots the image that they save. It takes about 10
+// TestLong_Tutorial runs the commands of the tutorial, and then boots the image that they save. It takes about 12
 // minutes.
 func TestLong_Tutorial(t *testing.T) {
 	term := newTerminal(t)
 	page, err := os.ReadFile("../../docs/tutorial.md")
 	term.check(err)
 	const pidOfSolver = "fermata ssh sim/g1 pidof -x solver"
-	var solver string
+	var solver, keys string
 	// Each check gets the output of the command that begins with its key.
 	checks := map[string]func(out string){
 		"fermata up": func(out string) {
@@ -102,9 +108,12 @@ func TestLong_Tutorial(t *testing.T) {
 			term.run("fermata node uncordon n3; fermata node uncordon n4")
 			checkAccounts(term)
 		},
-		"fermata exec": func(out string) { term.wantIn(out, `g1\W+g1$`, `g2\W+g2$`) },
-		"ssh -F":       func(out string) { term.wantIn(out, `^g2$`) },
-		"rsync":        func(string) { term.run("cmp solver fetched/solver && test -x fetched/solver") },
+		"fermata exec": func(out string) {
+			term.wantIn(out, `g1\W+g1$`, `g2\W+g2$`)
+			term.wantIn(term.run("fermata ssh sim/g2 'command -v rsync || networkctl --no-legend'"), `eth0 +ether +routable`)
+		},
+		"ssh -F": func(out string) { term.wantIn(out, `^g2$`) },
+		"rsync":  func(string) { term.run("cmp solver fetched/solver && test -x fetched/solver") },
 		"fermata checkpoint": func(string) {
 			solver = term.run(pidOfSolver)
 			term.run("fermata ssh sim/g2 touch /run/late")
@@ -121,7 +130,9 @@ func TestLong_Tutorial(t *testing.T) {
 		"fermata image save": func(string) { // the file was only in the guest's cache
 			term.wantIn(term.run("fermata image export solver disk.raw --format raw && "+
 				"debugfs -R 'cat /opt/cached' 'disk.raw?offset=10485760' && rm disk.raw"), `^fresh$`)
+			keys = clusterKeys(term)
 		},
+		"fermata down": func(string) { term.wantIn(term.run("fermata cluster list -o json"), `"clusters": \[\]`) },
 	}
 	term.run("fermata node cordon n3; fermata node cordon n4") // so that the restart moves both guests
 	for _, m := range prompted.FindAllStringSubmatch(string(page), -1) {
@@ -137,5 +148,5 @@ func TestLong_Tutorial(t *testing.T) {
 	for start := range checks {
 		t.Errorf("the tutorial has no command %s", start)
 	}
-	bootAgain(term)
+	bootAgain(term, keys)
 }
