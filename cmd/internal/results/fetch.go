@@ -45,6 +45,7 @@ func inodeOf(it item) inode { return inode{it.device, it.inode} }
 
 // take copies the files and directories of a guest. Its errors are in the outcome of the survey.
 func (c *collector) take(ctx context.Context, s *survey) {
+	s.adopt(ctx, c.outward)
 	f := &fetcher{survey: s, host: c.host, linked: map[inode]string{}}
 	var small, again []item
 	met := map[inode]bool{}
@@ -53,7 +54,7 @@ func (c *collector) take(ctx context.Context, s *survey) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case it.isLink(), s.staged.shared && c.seen[sighting{name, it.version}], it.isOriginal(c.host):
+		case it.isLink(), it.mayBeShared() && c.seen[sighting{name, it.version}], it.isOriginal(c.host):
 		case it.untouched() && c.host.isChangedElsewhere(name):
 		case it.isDir():
 			if err := c.host.takeDirectory(it); err != nil {

@@ -37,28 +37,44 @@ func (s *survey) followLinks(ctx context.Context, links []link) error {
 		if err := s.readLinks(ctx, links); err != nil {
 			return err
 		}
-		links = slices.DeleteFunc(links, s.staysLink)
-		behind, err := s.behind(ctx, links)
-		if err != nil {
-			s.outcome.leave(s.Name, "", err)
+		s.noteOutward(links)
+		var err error
+		if links, err = s.bringAll(ctx, slices.DeleteFunc(links, s.staysLink)); err != nil {
+			return err
 		}
-		var next []link
-		for _, l := range links {
-			next = append(next, s.bring(l, behind)...)
-			if err := checkCount(len(s.items) + len(next)); err != nil {
-				return err
-			}
-		}
-		links = next
+	}
+	if len(s.cfg.Out) == 0 {
+		return nil
 	}
 	for name := range maps.Clone(s.items) { // Out may name a link, and also something behind it
-		for dir := path.Dir(name); dir != "." && len(s.cfg.Out) > 0; dir = path.Dir(dir) {
+		for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 			if s.items[dir].isLink() {
 				delete(s.items, dir)
 			}
 		}
 	}
 	return nil
+}
+
+// bringAll calls bring for some links, and returns the links that they have brought.
+func (s *survey) bringAll(ctx context.Context, links []link) (next []link, _ error) {
+	behind, err := s.behind(ctx, links)
+	if err != nil {
+		s.outcome.leave(s.Name, "", err)
+	}
+	for _, l := range links {
+		next = append(next, s.bring(l, behind)...)
+		if err := checkCount(len(s.items) + len(next)); err != nil {
+			return nil, err
+		}
+	}
+	return next, nil
+}
+
+func isOfKernel(name string) bool {
+	_, inProc := below("/proc", name)
+	_, inSys := below("/sys", name)
+	return inProc || inSys
 }
 
 // readLinksScript prints the content of each link on its input, and the path to which it leads, or "denied".
@@ -111,11 +127,9 @@ func (s *survey) staysLink(l link) bool {
 			return true
 		}
 	}
-	_, inProc := below("/proc", l.end)
-	_, inSys := below("/sys", l.end)
 	turnsBack := strings.Contains(strings.TrimLeft(l.raw, "./")+"/", "/../") // perhaps behind a link that leads out
 	switch {
-	case l.end == "" || inProc || inSys:
+	case l.end == "" || isOfKernel(l.end):
 		s.keepLink(l, same, !inside)
 	case endsInside && s.isUnselected(name, l):
 		return false
@@ -215,6 +229,7 @@ func (s *survey) bring(l link, behind []record) (links []link) {
 		if _, inside := below(s.physical, r.path); l.named || s.isWritten(r) && inside == endsInside {
 			rest, _ := below(l.end, r.path)
 			it := item{record: r, from: s, name: path.Join(l.name, rest), replacesLink: rest == "." && !l.untouched()}
+			it.adopted = l.adopted
 			if items = append(items, it); r.isFile() || r.isLink() {
 				files, size = files+1, size+min(r.size, r.allocated)
 			}
@@ -222,6 +237,8 @@ func (s *survey) bring(l link, behind []record) (links []link) {
 	}
 	switch {
 	case l.named:
+	case files == 0 && l.adopted && len(l.within) == 0: // the link itself is a result of the first guest
+		return nil
 	case files == 0:
 		target, inside := s.onHost(l)
 		s.keepLink(l, target, !endsInside || !inside)

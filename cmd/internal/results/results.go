@@ -2,9 +2,9 @@
 // script had run in it.
 //
 // At staging, NoteGuest lists the working directory of each guest, and NoteHost the job's directory. Collect lists the
-// guests again, and takes what differs (survey.go, links.go). It fetches that and checks it against digests that the
-// guest computes (fetch.go, content.go). A result takes its own name only if that destroys nothing that the user or
-// another guest has written meanwhile. Otherwise it is put aside (host.go). Nothing is deleted.
+// guests again, and takes what differs (survey.go, links.go, adopt.go). It fetches that and checks it against digests
+// that the guest computes (fetch.go, content.go). A result takes its own name only if that destroys nothing that the
+// user or another guest has written meanwhile. Otherwise it is put aside (host.go). Nothing is deleted.
 //
 // Collect may be interrupted at any point, and repeated, also after the guests have gone back to a checkpoint. A
 // journal tells it which files are its own.
@@ -98,6 +98,7 @@ type collector struct {
 	report Report
 
 	seen    map[sighting]bool // the results of the first guest, whose directory others may share
+	outward []link            // of the first guest
 	links   []item            // they come last, so that none is the parent of a result
 	brought map[string]string // the targets of the links that some guest has replaced by content, by their names
 }
@@ -164,6 +165,9 @@ func (w watched) Run(ctx context.Context, line string, stdin io.Reader, stdout, 
 func (c *collector) keep(s *survey) {
 	c.report.add(s.outcome.Report)
 	c.report.Missing = slices.DeleteFunc(c.report.Missing, func(pattern string) bool { return s.matched[pattern] })
+	if s.Name == c.Guests[0].Name {
+		c.outward = s.outward
+	}
 	for name, target := range s.brought {
 		c.brought[name] = target
 	}

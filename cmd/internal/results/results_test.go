@@ -76,8 +76,13 @@ var stories = map[string]story{
 		tree:    "absolute->~/host/file chain->./file dir/f=2 dir/self->. dir/up=1 file=1 mixed/new=3 old->~/image/old",
 		notices: "stay links: old",
 	},
+	"ranks write behind a link of the first guest": {
+		g1:   "mkdir ../s ../idle; echo 0 >../s/rank0; ln -s ../s out; ln -s ../only; ln -s ../idle",
+		g2:   "mkdir ../s ../idle; echo 1 >../s/rank1; ln -s rank1 ../s/last; echo 2 >../only",
+		tree: "idle->../idle only=2 out/last->rank1 out/rank0=0 out/rank1=1", notices: "stay links: idle",
+	},
 	"a link leads to too much": {
-		g1:   "head -c 2000000 /dev/urandom >~/big; ln -s ~/big big; echo 1 >small",
+		g1:   "head -c 2000000 /dev/urandom >../big; ln -s ../big big; echo 1 >small",
 		tree: "small=1", notices: "left behind: big of guest g1: the link leads to 1.9 MiB of new data",
 	},
 	"the script writes through a link among the inputs": {

@@ -25,6 +25,7 @@ type item struct {
 	target       string // of a link, as it is to be on this machine
 	leaves       bool   // that link leads out of the working directory
 	replacesLink bool   // the script has put a link here, and this is what it leads to
+	adopted      bool   // it is a link of the first guest, or lies behind one; see adopt.go
 }
 
 // staged returns what the guest had under the item's name before the script ran.
@@ -46,6 +47,12 @@ func (it item) isOriginal(h *host) bool {
 	})
 }
 
+// mayBeShared reports whether the item is a file of the first guest if it has the same name and version. Behind a link,
+// only the nanoseconds of its times show that.
+func (it item) mayBeShared() bool {
+	return it.from.staged.shared || it.adopted && it.changed.Nanosecond() != 0
+}
+
 // survey is one look at the results of a guest.
 type survey struct {
 	Guest
@@ -58,6 +65,8 @@ type survey struct {
 	since             time.Time // see writtenSince
 
 	items   map[string]item   // by name
+	links   map[string]link   // those in the working directory, by name
+	outward []link            // see noteOutward
 	matched map[string]bool   // the patterns of Out that match something
 	brought map[string]string // as in collector
 	outcome outcome
@@ -67,7 +76,7 @@ type survey struct {
 func (c *collector) survey(ctx context.Context, g Guest, in shell.Runner) *survey {
 	s := &survey{
 		Guest: g, cfg: &c.Config, in: in,
-		items: map[string]item{}, matched: map[string]bool{}, brought: map[string]string{},
+		items: map[string]item{}, links: map[string]link{}, matched: map[string]bool{}, brought: map[string]string{},
 	}
 	if err := s.find(ctx); err != nil {
 		s.outcome.leave(g.Name, "", err)
@@ -91,7 +100,6 @@ func (s *survey) find(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(selected)) {
 		trees = append(trees, strings.TrimSuffix("./"+name, "/."))
 	}
-	links := map[string]link{}
 	// A directory such as lost+found has been unreadable from the beginning.
 	known := func(complaint string) bool { return slices.Contains(s.staged.complaints, complaint) }
 	err = list(ctx, s.in, s.physical, trees, known, func(r record) error {
@@ -101,16 +109,16 @@ func (s *survey) find(ctx context.Context) error {
 			return notARecord(r.path)
 		case it.name == "." || s.isOurs(it.path):
 		case it.isLink():
-			links[it.name] = link{item: it, named: selected[it.name]}
+			s.links[it.name] = link{item: it, named: selected[it.name]}
 		case !it.untouched() || len(s.cfg.Out) > 0:
 			s.items[it.name] = it
 		}
-		return checkCount(len(s.items) + len(links))
+		return checkCount(len(s.items) + len(s.links))
 	})
 	if err != nil { // the others are still worth having
 		s.outcome.leave(s.Name, "", err)
 	}
-	return s.followLinks(ctx, slices.Collect(maps.Values(links)))
+	return s.followLinks(ctx, slices.Collect(maps.Values(s.links)))
 }
 
 func checkCount(results int) error {
