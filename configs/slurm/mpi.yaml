@@ -12,7 +12,7 @@ guests:
     prefix: g
     vcpus: allocation
     memory: allocation
-    disks: [{name: root, image: debian}]
+    disks: [{name: root, image: debian}] # a cloud image has little room; add size: 40GiB for more
     nics: [{network: lan}]
     cloud_init:
       user_data: |

@@ -52,12 +52,18 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 				return borrowed{first}, nil
 			}
 			in, err := r.reach(ctx, guest)
-			if err == nil {
-				if err = stillEnded(ctx); err != nil {
-					_ = in.Close() // it has run nothing
-				}
+			if err != nil {
+				return nil, err
 			}
-			return in, err
+			if err = stillEnded(ctx); err != nil {
+				_ = in.Close() // it has run nothing
+				return nil, err
+			}
+			// If that fails, so does the next command.
+			if full, _ := ask(ctx, in, "look at the disk", "", fullScript, r.started.dir); full != "" {
+				r.warnOfFullDisk(ctx, in, guest, r.started.dir)
+			}
+			return in, nil
 		},
 		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Unlisted: r.started.token == "",
 		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
@@ -111,7 +117,7 @@ func (r *run) report(report results.Report) error {
 }
 
 // reach logs in to a guest other than the first, which may have ended for good while the command ran.
-func (r *run) reach(ctx context.Context, guest string) (results.Login, error) {
+func (r *run) reach(ctx context.Context, guest string) (Shell, error) {
 	if in, err := r.cluster.Login(ctx, guest); err == nil {
 		return in, nil
 	}

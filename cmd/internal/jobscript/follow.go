@@ -24,7 +24,7 @@ func (r *run) follow(ctx context.Context, first Shell) (status int, history stri
 	}
 	if _, err := fmt.Sscan(answer, &status, &history); err != nil {
 		return 0, "", fault.WithHint(fault.New(fault.Internal, "the script has vanished from guest %s", r.Guests[0].Name),
-			"the guest has rebooted, or its processes were killed; --console shows what it prints")
+			"the guest has rebooted, or its processes were killed; --console shows what it prints; "+beginAnew)
 	}
 	return status, history, nil
 }
@@ -42,21 +42,22 @@ func (r *run) showOutput(ctx context.Context, first Shell) error {
 		case err != nil || status == 0:
 			return err
 		case status == homeIsFull:
-			r.warnOfFullDisk(ctx, first, stateInHome)
+			r.diskFull = true
+			r.warnOfFullDisk(ctx, first, r.Guests[0].Name, stateInHome)
 		case status == workDirIsFull:
-			r.warnOfFullDisk(ctx, first, watched)
+			r.diskFull = true
+			r.warnOfFullDisk(ctx, first, r.Guests[0].Name, watched)
 		default:
 			return fault.New(fault.Unknown, "reading the output has ended with status %d", status)
 		}
 	}
 }
 
-func (r *run) warnOfFullDisk(ctx context.Context, first Shell, dir string) {
+func (r *run) warnOfFullDisk(ctx context.Context, in Shell, guest, dir string) {
 	disk := "a disk"
-	line, _ := ask(ctx, first, "name the disk", "", diskScript, dir) // the warning matters more than the name
+	line, _ := ask(ctx, in, "name the disk", "", diskScript, dir) // the warning matters more than the name
 	if f := strings.Fields(line); len(f) >= 6 {
 		disk = text.Shown(fmt.Sprintf("%s (mounted on %s)", f[0], strings.Join(f[5:], " ")))
 	}
-	r.diskFull = true
-	r.Notice("%s has run out of space in guest %s, so results may be incomplete; %s", disk, r.Guests[0].Name, largerDisk)
+	r.Notice("%s has run out of space in guest %s, so results may be incomplete; %s", disk, guest, largerDisk)
 }

@@ -115,12 +115,21 @@ const (
 	workDirIsFull = 99
 )
 
+// fullFunction succeeds if the file system of $1 has less than a MiB left, or no inode.
+const fullFunction = `full() {
+	set -- $(stat -f -c '%a %S %b %d %c' -- "$1" 2>/dev/null)
+	{ [ "${3:-0}" -gt 0 ] && [ $(($1 * $2)) -lt 1048576 ]; } || { [ "${5:-0}" -gt 0 ] && [ "$4" = 0 ]; }
+}
+`
+
+// fullScript prints a word if the file system of $1 is full.
+const fullScript = fullFunction + `! full "$1" || echo full`
+
 // followScript prints all output from the beginning, and ends when the supervisor has. If it is given the working
 // directory, it also ends when a disk is full. A spare file is opened before the one that it continues is read, because
 // that one does not grow afterwards.
-const followScript = `exec 3<"$state/stdout" 4<"$state/stderr" 5</dev/null 6</dev/null
+const followScript = fullFunction + `exec 3<"$state/stdout" 4<"$state/stderr" 5</dev/null 6</dev/null
 spare=$(readlink "$state/spare") || spare=$state/spare
-full() { set -- $(stat -f -c '%a %S %b' -- "$1" 2>/dev/null); [ "${3:-0}" -gt 0 ] && [ $(($1 * $2)) -lt 1048576 ]; }
 dir=$1 turn=0 out= err=
 set -- $(readlink "$state/begun")
 [ "$1" = "$(cat /proc/sys/kernel/random/boot_id)" ] && runs=yes || runs=

@@ -75,9 +75,10 @@ func (r *run) compare() {
 			changed = append(changed, fingerprinted[i])
 		}
 	}
+	uncompared := func(name string) bool { return !readsInputs || r.placeOf(name) == "." }
 	if r.changes = strings.Join(changed, " and the "); r.changes != "" {
 		r.Notice("the guests continue from a checkpoint, so the changes to the %s have no effect; %s", r.changes, beginAnew)
-	} else if readsInputs && slices.ContainsFunc(r.In, func(name string) bool { return r.placeOf(name) == "." }) {
+	} else if !r.Requeued && slices.ContainsFunc(r.In, uncompared) {
 		r.Notice("the guests continue from a checkpoint, with the files that the first job has copied; %s", beginAnew)
 	}
 }

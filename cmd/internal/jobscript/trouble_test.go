@@ -214,3 +214,31 @@ func TestRun_TellsLeftResultsFromMissingOnes(t *testing.T) {
 	}
 	r.wantFile("log", "1\n")
 }
+
+func TestRun_SaysThatInputsAreNotCopiedAgainAfterAFailure(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, `cat solve.py | tee log; exit 1`)
+	r.write("solve.py", "old\n")
+	r.In = []string{"solve.py"}
+	r.finish(1, "old\n")
+	r.write("solve.py", "mended\n")
+	r.finish(1, "old\n")
+	r.wantNotices("with the files that the first job has copied; "+beginAnew, 1)
+}
+
+func TestRun_WarnsOfAnyGuestsFullDisk(t *testing.T) {
+	mustrun.Need(t, mustrun.NetNS) // and so may mount
+	for what, fill := range map[string]string{
+		"blocks": "cat /dev/zero >scratch", "inodes": "for i in $(seq 40); do touch $i; done",
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, `cd "$HOME/../g2/my job"; `+fill+`; true`)
+			must(t, os.Mkdir(r.ofGuest("g2"), 0o700))
+			must(t, syscall.Mount("none", r.ofGuest("g2"), "tmpfs", 0, "size=2m,nr_inodes=32"))
+			t.Cleanup(func() { must(t, syscall.Unmount(r.ofGuest("g2"), syscall.MNT_DETACH)) })
+			r.finish(0, "")
+			r.wantNotices("has run out of space in guest g2", 1)
+		})
+	}
+}
