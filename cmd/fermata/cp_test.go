@@ -159,6 +159,15 @@ func TestCopy_PatternsMatchAsInAShell(t *testing.T) {
 	randomFile(t, home+"/.ssh/id_ed25519", 1, 0o600)
 	wantEnd(t, fermata(t, s, "cp", "demo/a:*", "."), 0, "skipped demo/a:pipe")
 	wantFiles(t, here, want)
+
+	t.Setenv("HOME", here)
+	randomFile(t, here+"/.ssh/id_ed25519", 2, 0o600)
+	want = filesBelow(t, here)
+	for _, whole := range []string{"demo/a:", "demo/a:~", "demo/a:."} {
+		wantEnd(t, fermata(t, s, "cp", whole, "."), 4, "would replace your own ssh keys")
+	}
+	wantFiles(t, here, want)
+	wantEnd(t, fermata(t, s, "cp", "demo/a:", t.TempDir()), 0, "")
 }
 
 func TestCopy_KeepsHoles(t *testing.T) {

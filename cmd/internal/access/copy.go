@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -50,7 +51,10 @@ type CopyOptions struct {
 func (s *Session) CopyIn(ctx context.Context, from []string, to string, o CopyOptions) (Copied, error) {
 	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
 		c.from, c.to, c.transfer, c.CopyOptions = local{}, g, g.upload, o
-		return c.run(ctx, named(from...), resolve(to))
+		if err := c.plan(ctx, named(from...), resolve(to)); err != nil {
+			return err
+		}
+		return c.write(ctx)
 	})
 }
 
@@ -58,7 +62,14 @@ func (s *Session) CopyIn(ctx context.Context, from []string, to string, o CopyOp
 func (s *Session) CopyOut(ctx context.Context, from []string, to string, o CopyOptions) (Copied, error) {
 	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {
 		c.from, c.to, c.transfer, c.CopyOptions = g, local{}, g.download, o
-		return c.run(ctx, g.expand(from), to)
+		sources := g.expand(from)
+		if err := c.plan(ctx, sources, to); err != nil {
+			return err
+		}
+		if err := c.spareOwnKeys(sources); err != nil {
+			return err
+		}
+		return c.write(ctx)
 	})
 }
 
@@ -125,10 +136,28 @@ type copier struct {
 	copied Copied // guarded by mu
 }
 
-func (c *copier) run(ctx context.Context, from []source, to string) error {
-	if err := c.plan(ctx, from, to); err != nil {
-		return err
+// spareOwnKeys refuses to copy into the user's own .ssh as a part of another directory. Each guest's home has the
+// cluster's keys, which would replace the user's.
+func (c *copier) spareOwnKeys(sources []source) error {
+	home, homeErr := os.UserHomeDir()
+	own, err := os.Stat(filepath.Join(home, ".ssh"))
+	if homeErr != nil || err != nil {
+		return nil // it has no keys to lose
 	}
+	for _, e := range c.entries {
+		if path.Base(e.to) != ".ssh" || slices.ContainsFunc(sources, func(s source) bool { return s.name == e.from }) {
+			continue
+		}
+		if there, err := os.Stat(e.to); err == nil && os.SameFile(there, own) {
+			return fault.WithHint(fault.New(fault.Exists, "%s would replace your own ssh keys", c.from.shown(e.from)),
+				"copy into another directory, or use *, which leaves out hidden names")
+		}
+	}
+	return nil
+}
+
+// write carries out the plan.
+func (c *copier) write(ctx context.Context) error {
 	// All directories come first. So no link that this copy makes can be the parent of a later file.
 	for _, e := range c.entries {
 		if e.info.IsDir() {
