@@ -14,12 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/extent"
+	"fermata/protocol/wait"
 )
 
 const (
 	// maxConnections bounds the clients of a listener, and with maxPayload the memory for them.
 	// Further clients wait.
 	maxConnections = 16
+
+	// acceptPause follows an error of accept, such as a lack of descriptors.
+	acceptPause = 100 * time.Millisecond
 
 	// handshakeTime is how long a client may take to select an export. It occupies one of the
 	// connections meanwhile.
@@ -140,7 +144,12 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			if ctx.Err() != nil {
 				break
 			}
-			return err
+			if errors.Is(err, net.ErrClosed) {
+				return err
+			}
+			room.Release(1)
+			_ = wait.For(ctx, acceptPause) // if ctx has ended, so does the loop
+			continue
 		}
 		clients.Go(func() {
 			defer room.Release(1)
