@@ -105,7 +105,7 @@ func (p *Plan) Forecast() view.Down {
 	d := view.Down{Cluster: p.Cluster, DryRun: true, Existed: p.found != nil, Guests: []string{},
 		Unconfirmed: []string{}, Deleted: []string{}, Kept: []string{}}
 	for _, g := range p.found.GetGuests() {
-		if p.stops() {
+		if p.found.GetState() != api.ClusterState_CLUSTER_STATE_STOPPED {
 			d.Guests = append(d.Guests, g.GetName())
 		}
 	}
@@ -124,8 +124,8 @@ func (p *Plan) Forecast() view.Down {
 func (p *Plan) Question() string {
 	count := plural.Count(len(p.checkpoints), "checkpoint")
 	var does []string
-	if p.stops() {
-		does = append(does, "ends "+plural.Count(len(p.found.GetGuests()), "guest")+" and discards their disks")
+	if guests := len(p.Forecast().Guests); guests > 0 {
+		does = append(does, "ends "+plural.Count(guests, "guest")+" and discards their disks")
 	}
 	if p.found != nil {
 		does = append(does, "deletes cluster "+p.Cluster)
