@@ -303,6 +303,7 @@ func (r *Rounds) End(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveBudget)
 	defer cancel()
 	err := r.awaitRunning(ctx)
+	r.worker.settle(ctx)
 	r.cancel()
 	select {
 	case <-r.stopped:

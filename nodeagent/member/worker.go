@@ -18,6 +18,7 @@ import (
 	"fermata/nodeagent/tier"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/wait"
 )
 
 // worker carries out the actions of a cluster's state machine, one after the other.
@@ -41,6 +42,7 @@ type worker struct {
 
 	mu      sync.Mutex
 	queue   round.Queue        // guarded by mu
+	busy    bool               // an action waits or is in progress; guarded by mu
 	abandon context.CancelFunc // cancels the action in progress; guarded by mu
 	storing round.ID           // round whose repository operations leave cancels; guarded by mu
 	leave   context.CancelFunc // cancels a round's repository operations; nil before the first round; guarded by mu
@@ -67,7 +69,7 @@ func (w *worker) hand(actions []round.Action) {
 		return
 	}
 	w.mu.Lock()
-	if w.queue.Add(actions) {
+	if w.busy = true; w.queue.Add(actions) {
 		w.abandon()
 	}
 	if w.leave != nil && slices.ContainsFunc(actions, func(a round.Action) bool { return a.Kind == round.Abandon && a.Round == w.storing }) {
@@ -78,6 +80,18 @@ func (w *worker) hand(actions []round.Action) {
 	case w.wake <- struct{}{}:
 	default:
 	}
+}
+
+// settle gives the queued actions a moment. A round has its answer before its image is kept, and without that a
+// rollback which follows at once could not be in place.
+func (w *worker) settle(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = wait.Until(ctx, time.Millisecond, func() (bool, error) { // what is left then is cancelled
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return !w.busy, nil
+	})
 }
 
 // run carries out actions until ctx ends. Then it resumes paused guests and frees all memory.
@@ -110,7 +124,7 @@ func (w *worker) next(ctx context.Context) (round.Action, context.Context, bool)
 		return round.Action{}, nil, false
 	}
 	a, ok := w.queue.Next()
-	if ok {
+	if w.busy = ok; ok {
 		ctx, w.abandon = context.WithCancel(ctx)
 	}
 	return a, ctx, ok
