@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"slices"
@@ -84,12 +85,9 @@ func (l *execLine) take(flags *pflag.FlagSet, names []string) error {
 // announce tells env, and the user if there is doubt, whose the words are.
 func (l *execLine) announce(env *app.Env) {
 	env.PassesOn(len(l.command), len(l.ours))
-	if l.dashes {
-		env.Notice("-- is taken for fermata itself; to pass it on, put -- before the command")
-	}
-	if l.doubtful {
+	if l.dashes || l.doubtful { // a line with dashes has no flags of ours behind the command
 		env.Notice("%s is taken for fermata itself; to pass it on, put -- before the command",
-			text.Shown(strings.Join(l.ours, " ")))
+			text.Shown(cmp.Or(strings.Join(l.ours, " "), "--")))
 	}
 }
 
