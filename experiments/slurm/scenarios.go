@@ -45,6 +45,8 @@ var scenarios = []scenario{
 	{"pbs", false, pbs},
 	{"lsf", false, lsf},
 	{"doctor", false, doctor},
+	{"results left", false, resultsLeft},
+	{"guest resets", false, guestResets},
 	{"results", true, results},
 	{"array", true, array},
 	{"preemption", true, preemption},

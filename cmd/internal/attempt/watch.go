@@ -26,6 +26,8 @@ type watcher struct {
 	seen  chan *api.Cluster // gets the cluster after each look, unless the previous one is still there
 	ended chan ending       // gets the first ending
 
+	resets map[string]uint64 // by guest, at the previous look; only run uses it
+
 	writing sync.Mutex // serialises writes to Console
 
 	mu     sync.Mutex
@@ -34,7 +36,10 @@ type watcher struct {
 }
 
 func newWatcher(cfg Config, cluster string) *watcher {
-	return &watcher{Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1)}
+	return &watcher{
+		Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1),
+		resets: map[string]uint64{},
+	}
 }
 
 // lastWords is how long consoles are still copied after a guest has printed its status.
@@ -129,6 +134,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 				consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
 			}
 			consoles[g.Name].keepCopying(ctx, conn, g, &copying)
+			w.noteResets(g)
 		}
 		e, ended := endingOf(c)
 		if lost := w.workLost(c); lost != nil && e.err == nil {
@@ -146,6 +152,18 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 		answered()
 		return false, nil
 	})
+}
+
+// noteResets warns of a guest that has rebooted under a command, whose other ranks would wait for it in silence.
+func (w *watcher) noteResets(g *api.GuestStatus) {
+	if w.Work == nil || g.GetState() == api.GuestState_GUEST_STATE_UNKNOWN {
+		return
+	}
+	before, known := w.resets[g.Name]
+	if w.resets[g.Name] = g.GetResets().GetCount(); known && w.resets[g.Name] > before {
+		w.Notice("guest %s has rebooted; if the script had begun, it has lost its work there, and may wait for ever; "+
+			"go back with fermata rollback %s --from CHECKPOINT, or submit a job with --fresh", g.Name, w.cluster)
+	}
 }
 
 // endingOf reports whether the guests of a cluster have ended for good, and how. A node that is lost does not
