@@ -14,9 +14,9 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestUpgrade_WithRunningGuests takes a site of the release through each mix of versions. Every daemon starts from
-// the etcd records or the journal of the other version.
-func TestUpgrade_WithRunningGuests(t *testing.T) { against(t, releases[:1], checkUpgrade) }
+// TestLong_Upgrade takes a site of the release through each mix of versions. Every daemon starts from the etcd records
+// or the journal of the other version. It takes about 3 minutes.
+func TestLong_Upgrade(t *testing.T) { against(t, releases[:1], checkUpgrade) }
 
 func checkUpgrade(t *testing.T, release string) {
 	needHistory(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)

@@ -9,8 +9,8 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestRun_Quick tries a part of the sample. No cell may have a finding.
-func TestRun_Quick(t *testing.T) {
+// TestLong_Matrix tries a part of the sample. No cell may have a finding. It takes about 2 minutes.
+func TestLong_Matrix(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.FUSE, mustrun.Etcd, mustrun.GuestImage)
 	doc := resulttest.Quick[row](t, run, "--guest-dir", mustrun.GuestDir(t), "--labs", "1",
 		"--faults", "kill QEMU,kill agent,leader cut from etcd,etcd member lost,repository read-only")

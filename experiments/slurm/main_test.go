@@ -8,10 +8,17 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-func TestRun_Quick(t *testing.T) { wantNoFindings(t, "-quick") }
+func TestRun_UsualEndings(t *testing.T) {
+	wantNoFindings(t, "-scenarios=requeue,cancel,failure,too large,doctor,strict")
+}
 
-// TestLong_JobResults requeues an MPI job while it computes, and while it copies its results. It takes about 3 minutes.
-func TestLong_JobResults(t *testing.T) { wantNoFindings(t, "-scenarios=results") }
+// TestLong_Slurm adds keys, two users, preemption, PBS and LSF. It takes about 3 minutes.
+func TestLong_Slurm(t *testing.T) { wantNoFindings(t, "-quick") }
+
+// TestLong_JobResults has the jobs that run a script in their guests. It takes about 4 minutes.
+func TestLong_JobResults(t *testing.T) {
+	wantNoFindings(t, "-scenarios=results,results left,guest resets")
+}
 
 func wantNoFindings(t *testing.T, choice string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.FUSE, mustrun.Slurm, mustrun.Etcd, mustrun.GuestImage)

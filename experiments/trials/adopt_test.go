@@ -308,10 +308,10 @@ func TestAdoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
 	both(stepBudget)
 }
 
-// TestAdoption_OfAGuestOfLibvirt adopts a guest whose QEMU was started by libvirt in its
-// usual way: without privileges, with libvirt's own monitor, in a seccomp sandbox. Only a
-// second QMP socket is added.
-func TestAdoption_OfAGuestOfLibvirt(t *testing.T) {
+// TestLong_Adoption_OfAGuestOfLibvirt adopts a guest whose QEMU was started by libvirt in its usual way: without
+// privileges, with libvirt's own monitor, in a seccomp sandbox. Only a second QMP socket is added. It takes about 1
+// minute.
+func TestLong_Adoption_OfAGuestOfLibvirt(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.UFFD, mustrun.Libvirt)
 	r := newRig(t, 1)
 	v := startLibvirt(r)

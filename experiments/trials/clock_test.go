@@ -86,9 +86,9 @@ func TestClock_RefusesGuestsWithoutAgent(t *testing.T) {
 	r.ticking(stepBudget)
 }
 
-// TestClock_AgentDoesNotAnswer: the specification promises a guest agent, but the guest does
-// not run one. The rollback succeeds, and its report names the guest.
-func TestClock_AgentDoesNotAnswer(t *testing.T) {
+// TestLong_Clock_AgentDoesNotAnswer: the specification promises a guest agent, but the guest does not run one. The
+// rollback succeeds, and its report names the guest. It takes about 1 minute.
+func TestLong_Clock_AgentDoesNotAnswer(t *testing.T) {
 	r := newWaitingRig(t, 1)
 	r.app.Count = 1
 	r.imageFiles = guests.ImageFiles

@@ -22,10 +22,10 @@ type death struct {
 	committed bool            // the checkpoint exists at the point
 }
 
-// TestCoordinator_DiesAtEveryStep kills the coordinator at each failpoint of a round, and once
-// before it has recovered such a round. The guests must keep running, the checkpoint must be
-// complete or absent, and the next one must succeed. Finally, the test kills the whole lab.
-func TestCoordinator_DiesAtEveryStep(t *testing.T) {
+// TestLong_Coordinator_DiesAtEveryStep kills the coordinator at each failpoint of a round, and once before it has
+// recovered such a round. The guests must keep running, the checkpoint must be complete or absent, and the next one
+// must succeed. Finally, the test kills the whole lab. It takes about 2 minutes.
+func TestLong_Coordinator_DiesAtEveryStep(t *testing.T) {
 	r := newWaitingRig(t, 2)
 	r.withFailpoints()
 	r.start()

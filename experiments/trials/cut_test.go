@@ -23,7 +23,7 @@ import (
 // late is the delay of the cut on one node.
 const late = 2 * time.Second
 
-// TestCut_OneNodeIsLate takes checkpoints of guests that constantly send each other numbered
+// TestLong_Cut_OneNodeIsLate takes checkpoints of guests that constantly send each other numbered
 // datagrams. One guest is cut two seconds after the others. In the meantime:
 //
 //   - The others send datagrams to the late guest. These are sent after the cut. If its image
@@ -34,7 +34,9 @@ const late = 2 * time.Second
 //
 // The test also searches the first checkpoint's images for every datagram that was sent. No
 // guest may pause to wait for the late one, except in a barrier cut.
-func TestCut_OneNodeIsLate(t *testing.T) {
+//
+// It takes about 1 minute.
+func TestLong_Cut_OneNodeIsLate(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	r := newRig(t, 3)
 	r.withFailpoints()

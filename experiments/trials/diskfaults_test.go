@@ -25,12 +25,12 @@ import (
 )
 
 var diskFaults = flag.String("disk-faults", "(kill-agent|cut-nbd)/before-read|kill-qemu/after-fix",
-	"`regexp` that selects FAULT/STEP in TestDiskFaults; the full proof has all (.)")
+	"`regexp` that selects FAULT/STEP in TestLong_DiskFaults; the full proof has all (.)")
 
-// TestDiskFaults causes each fault at each step in the capture of the first of two disks. The guest must
-// continue without an error, QEMU must get rid of the capture, and the next checkpoint must equal a
-// stopped copy.
-func TestDiskFaults(t *testing.T) {
+// TestLong_DiskFaults causes each fault at each step in the capture of the first of two disks. The guest must continue
+// without an error, QEMU must get rid of the capture, and the next checkpoint must equal a stopped copy. It takes about
+// 1 minute.
+func TestLong_DiskFaults(t *testing.T) {
 	mustrun.Need(t, mustrun.FUSE)
 	selected := regexp.MustCompile(*diskFaults)
 	storage, dir := faultfs.Temp(t)

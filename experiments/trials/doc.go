@@ -2,6 +2,9 @@
 // a lab and Linux guests. Each trial causes one fault, or makes one mistake of an operator, and
 // then checks that nothing was lost.
 //
+// A trial that leads a feature through a series of faults, or waits out time limits, is a long test. The coordinator's
+// and the agent's own tests, and the walk, cause such faults without Linux guests.
+//
 // The flag -run of go test selects these questions. The other flags below turn a sample into the whole
 // campaign.
 //

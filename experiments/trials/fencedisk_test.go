@@ -131,8 +131,9 @@ func (o *diskOwner) move(p partition) int {
 	return n
 }
 
-// TestFence_NeverTwoWritersOfADisk cuts off the node of an adopted guest that keeps writing to a shared disk.
-func TestFence_NeverTwoWritersOfADisk(t *testing.T) {
+// TestLong_Fence_NeverTwoWritersOfADisk cuts off the node of an adopted guest that keeps writing to a shared disk. It
+// takes about 1 minute.
+func TestLong_Fence_NeverTwoWritersOfADisk(t *testing.T) {
 	mustrun.Need(t, mustrun.FUSE, mustrun.UFFD)
 	r := newRig(t, 2, "--lease", fenceLease.String())
 	r.start()

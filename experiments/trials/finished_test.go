@@ -170,8 +170,9 @@ func (r *rig) plug(in bool) {
 	})
 }
 
-// TestFinishedGuests_OnALostNode takes checkpoints while the node of a finished guest is away.
-func TestFinishedGuests_OnALostNode(t *testing.T) {
+// TestLong_FinishedGuests_OnALostNode takes checkpoints while the node of a finished guest is away. It takes about 1
+// minute.
+func TestLong_FinishedGuests_OnALostNode(t *testing.T) {
 	r := newFinishingRig(t, "--lease", fenceLease.String())
 	r.checkpoint()
 	r.finish("g4")

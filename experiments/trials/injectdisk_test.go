@@ -75,8 +75,8 @@ func (r struckRig) want(command, output string) {
 	}
 }
 
-// TestInject_DiskFaults tries each fault of disks on ext4.
-func TestInject_DiskFaults(t *testing.T) {
+// TestLong_Inject_DiskFaults tries each fault of disks on ext4. It takes about 1 minute.
+func TestLong_Inject_DiskFaults(t *testing.T) {
 	mustrun.Need(t, mustrun.Tools)
 	r := struckRig{driveRig{newRig(t, 1)}}
 	image, spec := filepath.Join(r.Dir, "ext4.raw"), filepath.Join(r.Dir, "cluster.yaml")

@@ -320,9 +320,9 @@ func (r *lazyRig) awaitIndependence() {
 	}
 }
 
-// TestLazyDisks leads one guest through all faults of lazy disks. It must never get an I/O error or
-// wrong bytes.
-func TestLazyDisks(t *testing.T) {
+// TestLong_LazyDisks leads one guest through all faults of lazy disks. It must never get an I/O error or wrong bytes.
+// It takes about 1 minute.
+func TestLong_LazyDisks(t *testing.T) {
 	r := newLazyRig(t)
 	cache, overlays := r.ownFileSystem("images", "16m"), r.ownFileSystem("guests", "1g")
 

@@ -17,7 +17,7 @@ import (
 )
 
 var lazyFaults = flag.String("lazy-faults", "kill-agent/after-switch",
-	"`regexp` that selects FAULT/STEP in TestLazyDisks; the full proof has all (.)")
+	"`regexp` that selects FAULT/STEP in TestLong_LazyDisks; the full proof has all (.)")
 
 // lazyFault is a fault at a step in the life of a lazy disk.
 type lazyFault struct {
@@ -29,7 +29,7 @@ type lazyFault struct {
 
 // faultsAtSteps restores the newest checkpoint once for each fault at each step. The guest must get no
 // error, and its disks must become independent. The step between these, in which blocks are fetched, has
-// the faults of TestLazyDisks itself.
+// the faults of TestLong_LazyDisks itself.
 func (r *lazyRig) faultsAtSteps() {
 	selected := regexp.MustCompile(*lazyFaults)
 	all, switching := failpoint.LazyPoints(), failpoint.LazyPoints()[1:]

@@ -22,7 +22,7 @@ import (
 	"fermata/protocol/wait"
 )
 
-var generations = flag.Int("generations", 2, "`number` of lazy restarts in TestLazyMemory; the full trial has 10")
+var generations = flag.Int("generations", 2, "`number` of lazy restarts in TestLong_LazyMemory; the full trial has 10")
 
 // slowly stops the cluster and restarts it with memory that keeps missing for minutes, except for what the guests
 // touch.
@@ -61,8 +61,9 @@ func (r restoreRig) killSoon(node string, agent bool) {
 	r.ready()
 }
 
-// TestLazyMemory restarts guests before their memory is there, and lets everything fail that they then depend on.
-func TestLazyMemory(t *testing.T) {
+// TestLong_LazyMemory restarts guests before their memory is there, and lets everything fail that they then depend on.
+// It takes about 2 minutes.
+func TestLong_LazyMemory(t *testing.T) {
 	mustrun.Need(t, mustrun.FUSE)
 	repository, err := labrun.NewFaultyRepository(t.TempDir())
 	if err != nil {

@@ -84,10 +84,10 @@ func (r *rig) tried() (committed bool) {
 	return len(after) > len(before)
 }
 
-// TestLive_FaultAtEveryStep kills an agent at each of the failpoints of a live checkpoint, and then
-// makes storing fail or take long. The guests must keep running, the checkpoint must be complete or
-// absent, and the next one must succeed.
-func TestLive_FaultAtEveryStep(t *testing.T) {
+// TestLong_Live_FaultAtEveryStep kills an agent at each of the failpoints of a live checkpoint, and then makes storing
+// fail or take long. The guests must keep running, the checkpoint must be complete or absent, and the next one must
+// succeed. It takes about 2 minutes.
+func TestLong_Live_FaultAtEveryStep(t *testing.T) {
 	r := newLiveRig(t, lightWriter)
 	r.addDisks(baseRecords)
 	r.start()
@@ -100,7 +100,7 @@ func TestLive_FaultAtEveryStep(t *testing.T) {
 		case failpoint.AgentAfterCreate, failpoint.AgentBeforeRelease:
 			continue // these belong to a restart
 		}
-		if !ofAgent || point.NeedsDisks() || point.NeedsTier() { // see TestDiskFaults, TestLazyDisks and TestTier
+		if !ofAgent || point.NeedsDisks() || point.NeedsTier() { // see TestLong_DiskFaults, TestLong_LazyDisks and TestTier
 			continue
 		}
 		t.Run("agent dies "+name, func(t *testing.T) {
@@ -139,9 +139,9 @@ func TestLive_FaultAtEveryStep(t *testing.T) {
 	r.writing(stepBudget)
 }
 
-// TestLive_AgentHangs stops an agent while its guest is paused, and while it stores the guest's
-// memory. The guest must run again without the agent.
-func TestLive_AgentHangs(t *testing.T) {
+// TestLong_Live_AgentHangs stops an agent while its guest is paused, and while it stores the guest's memory. The guest
+// must run again without the agent. It takes about 1 minute.
+func TestLong_Live_AgentHangs(t *testing.T) {
 	r := newLiveRig(t, lightWriter)
 	r.start()
 	r.must(nil, "cluster", "create", "-f", r.spec(func(s string) string {

@@ -33,8 +33,9 @@ func TestMonitoring_EachRuleHasItsRunbook(t *testing.T) {
 	}
 }
 
-// TestMonitoring_EachAlertFires begins with a healthy lab, and breaks one thing after the other.
-func TestMonitoring_EachAlertFires(t *testing.T) {
+// TestLong_Monitoring_EachAlertFires begins with a healthy lab, and breaks one thing after the other. It takes about 1
+// minute.
+func TestLong_Monitoring_EachAlertFires(t *testing.T) {
 	mustrun.Need(t, mustrun.Prometheus, mustrun.UFFD)
 	r := newWaitingRig(t, 2, "--metrics", "--tier", "512")
 	// The repository gets a small file system, which only the lab sees.

@@ -105,11 +105,11 @@ func TestOutside_SeesNothingUndone(t *testing.T) {
 	}
 }
 
-// TestUnrecorded_GuestsOnABridge connects guests to bridges of their nodes, which VXLAN joins. The
-// checkpoint must then be a barrier cut without being asked for one, and must name the network
-// whose frames it does not contain. While the guests keep running, no datagram may be lost.
-// After a rollback, datagrams may be lost, but none may arrive twice.
-func TestUnrecorded_GuestsOnABridge(t *testing.T) {
+// TestLong_Unrecorded_GuestsOnABridge connects guests to bridges of their nodes, which VXLAN joins. The checkpoint must
+// then be a barrier cut without being asked for one, and must name the network whose frames it does not contain. While
+// the guests keep running, no datagram may be lost. After a rollback, datagrams may be lost, but none may arrive twice.
+// It takes about 1 minute.
+func TestLong_Unrecorded_GuestsOnABridge(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	r := newRig(t, 2, "--bridge", bridge)
 	r.imageFiles = guests.ImageFiles

@@ -12,7 +12,7 @@ import (
 	"fermata/protocol/fault"
 )
 
-var rewinds = flag.Int("rewinds", 4, "`number` of rollbacks in TestRewind; the full trial has 200")
+var rewinds = flag.Int("rewinds", 4, "`number` of rollbacks in TestLong_Rewind; the full trial has 200")
 
 func (r restoreRig) pids() (pids []int) {
 	_, all := r.shown()
@@ -22,8 +22,9 @@ func (r restoreRig) pids() (pids []int) {
 	return pids
 }
 
-// TestRewind rolls guests back in their own QEMUs, while they write to their disks and exchange datagrams.
-func TestRewind(t *testing.T) {
+// TestLong_Rewind rolls guests back in their own QEMUs, while they write to their disks and exchange datagrams. It
+// takes about 1 minute.
+func TestLong_Rewind(t *testing.T) {
 	r := newRestoreRig(t)
 	first := r.checkpoint("--mode", "live").ID
 	r.exchanging(stepBudget)

@@ -21,10 +21,10 @@ const rewriter = `(v=a; until [ -e /stop ]; do cmp f $v || exit 1; [ $v = a ] &&
 	`dd if=$v of=f bs=64k conv=notrunc,fsync 2>/dev/null || exit 1; done; ` +
 	`echo 1 >/proc/sys/vm/drop_caches; cmp f $v) >/dev/console 2>&1 & job=$!`
 
-// TestStaleBlocks_InALinuxGuest takes live checkpoints while a guest rewrites a cached file. Then
-// somebody else rewrites the base image. A rollback is refused until a copy of the original exists
-// somewhere, and then restores the right pages.
-func TestStaleBlocks_InALinuxGuest(t *testing.T) {
+// TestLong_StaleBlocks_InALinuxGuest takes live checkpoints while a guest rewrites a cached file. Then somebody else
+// rewrites the base image. A rollback is refused until a copy of the original exists somewhere, and then restores the
+// right pages. It takes about 1 minute.
+func TestLong_StaleBlocks_InALinuxGuest(t *testing.T) {
 	const fileBytes = 1 << 20
 	mustrun.Need(t, mustrun.UFFD)
 	r := &scribeRig{rig: newRig(t, 1)}

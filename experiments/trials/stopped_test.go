@@ -11,10 +11,10 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestCut_AnAgentHangs stops a node's agent for three seconds in the middle of checkpoints. Each
-// checkpoint may commit or fail, but no frame between the guests may be lost, duplicated or
-// reordered. The nodes exchange frames over plain TCP here, and over TLS in all other trials.
-func TestCut_AnAgentHangs(t *testing.T) {
+// TestLong_Cut_AnAgentHangs stops a node's agent for three seconds in the middle of checkpoints. Each checkpoint may
+// commit or fail, but no frame between the guests may be lost, duplicated or reordered. The nodes exchange frames over
+// plain TCP here, and over TLS in all other trials. It takes about 1 minute.
+func TestLong_Cut_AnAgentHangs(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	r := newRig(t, 3, "--fabric-plaintext")
 	r.imageFiles = guests.ImageFiles

@@ -11,7 +11,7 @@ import (
 )
 
 var abortSteps = flag.String("abort-steps", "after-prepare|after-persist",
-	"regular expression for the steps at which TestTier_NodesDie aborts a round before a rollback")
+	"regular expression for the steps at which TestLong_Tier_NodesDie aborts a round before a rollback")
 
 // rollBackAfterAborts lets a direct round fail on one node, and returns to the transient checkpoint before it. The
 // guests of both nodes must keep their QEMUs, and continue with all their memory.

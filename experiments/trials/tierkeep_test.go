@@ -18,8 +18,9 @@ import (
 	"fermata/protocol/fault"
 )
 
-// TestTier_KeepsWork has one halted guest on n1. Only evidence or an order may end its transient checkpoints.
-func TestTier_KeepsWork(t *testing.T) {
+// TestLong_Tier_KeepsWork has one halted guest on n1. Only evidence or an order may end its transient checkpoints. It
+// takes about 1 minute.
+func TestLong_Tier_KeepsWork(t *testing.T) {
 	r := newTierRig(t, 3, smallTierMiB, "--lease", fenceLease.String())
 	r.withFailpoints()
 	r.app.Count = 1

@@ -18,7 +18,7 @@ import (
 )
 
 var tierSteps = flag.String("tier-steps", "before-keep-part|after-drain-part",
-	"regular expression for the steps at which TestTier_NodesDie kills a node")
+	"regular expression for the steps at which TestLong_Tier_NodesDie kills a node")
 
 // transientSteps lists the points that a transient round of guests without disks reaches.
 func transientSteps() []failpoint.Point {
@@ -34,9 +34,9 @@ func transientSteps() []failpoint.Point {
 	}
 }
 
-// TestTier_NodesDie has two guests on two of three nodes. They exchange numbered datagrams and check their memory,
-// while nodes die with their tiers and copies are damaged.
-func TestTier_NodesDie(t *testing.T) {
+// TestLong_Tier_NodesDie has two guests on two of three nodes. They exchange numbered datagrams and check their memory,
+// while nodes die with their tiers and copies are damaged. It takes about 1 minute.
+func TestLong_Tier_NodesDie(t *testing.T) {
 	selected, err := regexp.Compile(*tierSteps)
 	if err != nil {
 		t.Fatal(err)

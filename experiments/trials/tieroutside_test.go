@@ -11,10 +11,10 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestTier_OutsideKeepsItsConnection kills the node of a guest that has a TCP connection to a program outside, and
+// TestLong_Tier_OutsideKeepsItsConnection kills the node of a guest that has a TCP connection to a program outside, and
 // sends it numbered datagrams, too. After the automatic recovery, the streams must be complete in both directions, and
-// no datagram may have arrived twice. Datagrams to and from the dead node may be lost.
-func TestTier_OutsideKeepsItsConnection(t *testing.T) {
+// no datagram may have arrived twice. Datagrams to and from the dead node may be lost. It takes about 1 minute.
+func TestLong_Tier_OutsideKeepsItsConnection(t *testing.T) {
 	r := newTierRig(t, 3, 256, "--bridge", bridge, "--lease", fenceLease.String())
 	r.imageFiles = guests.ImageFiles
 	r.app.Count, r.app.Work, r.app.Tick = 3, guests.RunCanary, 0 // the first one is the outsider

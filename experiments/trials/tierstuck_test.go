@@ -16,7 +16,7 @@ import (
 	"fermata/protocol/fault"
 )
 
-// These parts of TestTier_KeepsWork are about transient checkpoints that cannot be drained or fetched.
+// These parts of TestLong_Tier_KeepsWork are about transient checkpoints that cannot be drained or fetched.
 
 func (r *rig) replaceDrain() {
 	r.direct()

@@ -104,8 +104,8 @@ func (r *rig) moveToALargerDisk(up func(cluster, image string, more ...string) [
 	r.refused(fault.NotFound, nil, "cluster", "show", "shrunk")
 }
 
-// TestDown_WithALostNode cuts off the node of one of two guests.
-func TestDown_WithALostNode(t *testing.T) {
+// TestLong_Down_WithALostNode cuts off the node of one of two guests. It takes about 3 minutes.
+func TestLong_Down_WithALostNode(t *testing.T) {
 	r := newWaitingRig(t, 2, "--lease", fenceLease.String())
 	r.start()
 	r.must(nil, "image", "add", "halts", r.writeDisk("halts", map[int]string{0: "\xf4\xeb\xfd"}))

@@ -22,9 +22,10 @@ type wireFault struct {
 	Hits  uint64 `json:"hits"`
 }
 
-// TestWireFaults_AreWhatGuestsSee injects each fault into the datagrams for g3, which come from its own node and from
-// another. The canaries must notice exactly what the fault promises, and nothing after its end.
-func TestWireFaults_AreWhatGuestsSee(t *testing.T) {
+// TestLong_WireFaults_AreWhatGuestsSee injects each fault into the datagrams for g3, which come from its own node and
+// from another. The canaries must notice exactly what the fault promises, and nothing after its end. It takes about 1
+// minute.
+func TestLong_WireFaults_AreWhatGuestsSee(t *testing.T) {
 	r := newRig(t, 2)
 	r.app.Count, r.app.Work = 3, guests.RunCanary
 	r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 64, Length: time.Hour, Every: 100 * time.Millisecond}

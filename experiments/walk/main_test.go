@@ -45,7 +45,7 @@ func prepared(t *testing.T, args ...string) options {
 
 // TestWalk is the short form of the long tests. A busy machine takes fewer steps.
 func TestWalk(t *testing.T) {
-	r, err := walkSeeds(t.Context(), prepared(t, "-for", "2m", "-seeds", "100", "-steps", "50"), t.Output())
+	r, err := walkSeeds(t.Context(), prepared(t, "-for", "1m", "-seeds", "100", "-steps", "50"), t.Output())
 	r.print(t.Output())
 	if err != nil {
 		t.Fatal(err)

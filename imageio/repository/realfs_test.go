@@ -202,9 +202,9 @@ func TestNodes_TwoWriteOnePrunes(t *testing.T) {
 	})
 }
 
-// TestNodes_GlusterFS does the same on a file system with three servers: once with each file on one
-// server, and once with erasure coding over all three, of which one is killed.
-func TestNodes_GlusterFS(t *testing.T) {
+// TestLong_GlusterFS does the same on a file system with three servers: once with each file on one server, and once
+// with erasure coding over all three, of which one is killed. It takes about 2 minutes.
+func TestLong_GlusterFS(t *testing.T) {
 	if testing.Short() {
 		t.Skip("its directories take half a minute to make: not with -short")
 	}

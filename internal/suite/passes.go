@@ -53,7 +53,7 @@ var sample = []string{
 	"Put_Changing", "Put_Source", "Refer_",
 }
 
-// beside takes about as long as all other packages, and often waits. So it runs beside them from the start.
+// beside is the slowest package, and often waits. So it runs beside them from the start.
 var beside = []string{"experiments/trials"}
 
 // alone has guests that send at a fixed rate. On a slow machine, they have no time for anything else unless they get

@@ -144,8 +144,16 @@ func asVersion1(state []byte) []byte {
 // TestRestoredGuest_Reboots checks that a restored guest has the same memory as the saved
 // one, that its card does not announce itself, and that the guest can reboot. In the end, the
 // saved guest panics.
-func TestRestoredGuest_Reboots(t *testing.T) {
-	for _, machine := range []string{machineType, "pc-i440fx-7.2"} {
+func TestRestoredGuest_Reboots(t *testing.T) { launchedGuestsReboot(t, machineType) }
+
+// TestLong_RebootsOfOtherMachines reboots restored guests with i440fx, and with UEFI. It takes about 2 minutes.
+func TestLong_RebootsOfOtherMachines(t *testing.T) {
+	launchedGuestsReboot(t, "pc-i440fx-7.2")
+	foreignGuestsReboot(t, func(name string) bool { return !isUsualForeign(name) })
+}
+
+func launchedGuestsReboot(t *testing.T, machines ...string) {
+	for _, machine := range machines {
 		t.Run(machine, func(t *testing.T) {
 			m := launchLinux(t, "source", machine, false)
 			must(t, m.Continue(t.Context()))
@@ -200,10 +208,14 @@ func panics(t *testing.T, m *qemu.Machine) {
 	}
 }
 
-// TestRestoredForeign_Reboots does the same with adopted guests. Some have the default
+func TestRestoredForeign_Reboots(t *testing.T) { foreignGuestsReboot(t, isUsualForeign) }
+
+func isUsualForeign(name string) bool { return name == "q35_default_devices" }
+
+// foreignGuestsReboot does the same with adopted guests. Some have the default
 // devices of a PC, which include a VGA card and option ROMs, and some have UEFI firmware
 // in flash.
-func TestRestoredForeign_Reboots(t *testing.T) {
+func foreignGuestsReboot(t *testing.T, wanted func(name string) bool) {
 	kernel, initrd := linuxImage(t)
 	linux := []string{"-m", fmt.Sprint(linuxMemory >> 20), "-kernel", kernel, "-initrd", initrd, "-append", linuxCmdline,
 		"-netdev", "hubport,id=n,hubid=0", "-device", "virtio-net-pci,netdev=n"}
@@ -221,6 +233,9 @@ func TestRestoredForeign_Reboots(t *testing.T) {
 		"q35_uefi":               func(t *testing.T) []string { return append(ovmf(t), "-machine", machineType, "-vga", "none") },
 		"i440fx_uefi_with_vga":   func(t *testing.T) []string { return append(ovmf(t), "-machine", "pc-i440fx-7.2") },
 	} {
+		if !wanted(name) {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			first := startForeign(t, "tcg", append(linux, args(t)...)...)
 			m := adopt(t, first, "first")

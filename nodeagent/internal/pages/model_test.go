@@ -8,7 +8,7 @@ import (
 	"fermata/protocol/round"
 )
 
-var depth = flag.Int("operations", 5, "greatest `number` of operations in a sequence of TestModel")
+var depth = flag.Int("operations", 5, "greatest `number` of operations in a sequence of TestLong_PageModel")
 
 // operation is something that can happen to a guest. possible may be nil.
 type operation struct {
@@ -53,10 +53,18 @@ var operations = []operation{
 // TestModel tries every sequence of operations on a guest that writes between them. At the end of each, the newest
 // checkpoint must hold what the guest had, and a rollback to it must give the guest that content.
 func TestModel(t *testing.T) {
-	most, count := *depth, 0
+	most := 4
 	if testing.Short() {
 		most = 3
 	}
+	trySequences(t, most)
+}
+
+// TestLong_PageModel does the same with longer sequences. It takes about 2 minutes.
+func TestLong_PageModel(t *testing.T) { trySequences(t, *depth) }
+
+func trySequences(t *testing.T, most int) {
+	count := 0
 	var try func(sequence []operation)
 	try = func(sequence []operation) {
 		w := newWorld(t)
