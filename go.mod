@@ -120,3 +120,6 @@ tool (
 	google.golang.org/protobuf/cmd/protoc-gen-go
 	honnef.co/go/tools/cmd/staticcheck
 )
+
+// Root file systems come and go there, and a directory that vanishes makes ./... fail.
+ignore ./build

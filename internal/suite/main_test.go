@@ -133,3 +133,9 @@ func TestReport_EndsWithTheTenSlowest(t *testing.T) {
 		t.Errorf("printed %q, and kept %q", &out, kept)
 	}
 }
+
+func TestRun_FailsIfItCannotListThePackages(t *testing.T) {
+	enterModule(t, map[string]string{"p/p.go": "package p\n"})
+	shell(t, "mkdir -p "+strings.Repeat(strings.Repeat("d", 200)+"/", 21)) // longer than a path may be
+	wantRun(t, "long", false, "instead of packages")
+}

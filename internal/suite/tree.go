@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -26,7 +27,10 @@ func readTree() (tree, error) {
 	}
 	t := tree{}
 	for path := range strings.FieldsSeq(paths) {
-		dir := strings.TrimPrefix(path, module)
+		dir, ours := strings.CutPrefix(path, module)
+		if !ours { // with -e, the pattern stands for its own error
+			return nil, fmt.Errorf("go list has found %s instead of packages; run go list ./... for the cause", path)
+		}
 		if t[dir], err = readSources(dir); err != nil {
 			return nil, err
 		}
