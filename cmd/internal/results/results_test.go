@@ -247,11 +247,12 @@ func TestCollect_NamesWhatTheUserCannotRead(t *testing.T) {
 	mustrun.Need(t, mustrun.Root)
 	const prepare = "mkdir -m 0 ../g1/job/lost+found; mkdir ~/s; mkdir -m 0 ~/s/old; "
 	for script, notices := range map[string]string{
-		"echo 1 >~/s/f; ln -s ~/s s":      "",
-		"mkdir -m 0 new":                  "left behind: results of guest g1: list the results",
-		"echo 1 >f; chmod 0 f":            "left behind: f of guest g1: open it",
-		"mkdir -m 0 ~/s/new; ln -s ~/s s": "stay links|left behind: results of guest g1: list the results",
-		"ln -s ~/s/old/f f":               "left behind: f of guest g1: the user may not follow the link",
+		"echo 1 >~/s/f; ln -s ~/s s": "",
+		"mkdir -m 0 new":             "left behind: results of guest g1: list the results",
+		"echo 1 >f; chmod 0 f":       "left behind: f of guest g1: open it",
+		// Both guests see ~/s.
+		"mkdir -m 0 ~/s/new; ln -s ~/s s": "stay links|left behind: results of guest g1: list the results|guest g2: list",
+		"ln -s ~/s/old/f f":               "left behind: f of guest g1: the user may not follow the link|f of guest g2",
 	} {
 		t.Run(script, func(t *testing.T) {
 			t.Parallel()
