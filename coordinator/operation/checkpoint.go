@@ -249,6 +249,9 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 	if err := c.Archive.Own(ctx); err != nil {
 		return nil, err
 	}
+	if c.cluster.Tier.Draining.Epoch != 0 { // it outlasts this round, and its drain may have failed before marking
+		c.Tiers.HoldBases(ctx, name)
+	}
 	epoch, err := c.leader.NextEpoch(ctx, name, nil)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,14 @@ func (t *Tiers) markBases(ctx context.Context, cluster string) error {
 	return t.Archive.MarkBases(ctx, cluster, c.Tier.Bases())
 }
 
+// HoldBases keeps prunes from deleting the bases before a direct checkpoint takes their place as the newest. If that
+// fails, the checkpoint is still worth more than the older one that may lose its base.
+func (t *Tiers) HoldBases(ctx context.Context, cluster string) {
+	if err := t.markBases(ctx, cluster); err != nil {
+		t.Logger.Warn("cannot mark the bases of transient checkpoints", "cluster", cluster, "error", err)
+	}
+}
+
 // ReleaseBases lets prunes delete the checkpoints on which nothing builds any more. If that fails, they stay longer.
 func (t *Tiers) ReleaseBases(ctx context.Context, cluster string) {
 	if err := t.markBases(ctx, cluster); err != nil {

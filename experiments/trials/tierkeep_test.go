@@ -35,6 +35,7 @@ func TestLong_Tier_KeepsWork(t *testing.T) {
 	r.part("recovery cannot fetch", (*rig).drainForRecovery)
 	r.part("copy lost after its fetch", (*rig).fetchAgain)
 	r.part("prune", (*rig).pruneAfterDrain)
+	r.part("marks", (*rig).markBeforeDirectRound)
 	r.part("damaged base", (*rig).damageBase)
 	r.part("label", (*rig).keepLabelled)
 	r.part("reports", (*rig).tellTheTruth)
@@ -152,6 +153,37 @@ func (r *rig) pruneAfterDrain() {
 	if left := r.checkpointIDs(); !slices.Equal(left, []string{last}) {
 		r.Errorf("checkpoints %v, want only %s", left, last)
 	}
+}
+
+// markBeforeDirectRound takes the marks from a drain, as if it had failed before them. They must be back before a
+// direct checkpoint is committed, because a prune may follow at once.
+func (r *rig) markBeforeDirectRound() {
+	marks := func() []string {
+		paths, err := filepath.Glob(filepath.Join(r.Dir, "repository", "*", r.cluster, "*.base"))
+		r.check(err)
+		return paths
+	}
+	r.direct()
+	r.transient()
+	release, result := r.holdAt(failpoint.CoordinatorBeforeDrain, "n1", "checkpoints", "drain")
+	for _, path := range marks() {
+		r.check(os.Remove(path))
+	}
+	held, taken := filepath.Join(r.Dir, "persists"), make(chan error, 1)
+	r.arm("n1", string(failpoint.AgentBeforePersist)+"=hold("+held+")@1")
+	go func() {
+		_, err := r.take("checkpoint")
+		taken <- err
+	}()
+	r.until("the direct round", func() bool { _, absent := os.Stat(held); return absent == nil })
+	if len(marks()) == 0 {
+		r.Error("no base is marked")
+	}
+	r.check(os.Remove(held))
+	r.check(<-taken)
+	release()
+	_, err := result()
+	r.check(err)
 }
 
 // spoil damages all packs in the repository, and has that recorded for a checkpoint.
