@@ -77,7 +77,7 @@ func seeConsole(g *guest.Guest) string {
 	return "see fermata cluster console " + g.Cluster + " " + g.Spec.GetName()
 }
 
-// watchedOutput tells whether its reader waits for the guest, or is busy with what it has got.
+// watchedOutput counts the reads of a guest's output. So one can tell a silent guest from a reader that is held up.
 type watchedOutput struct {
 	attach.Duplex
 	steps atomic.Uint64 // grows; odd during a Read, and once the output has ended

@@ -182,6 +182,9 @@ func (s *Spec) HasGateway(g Guest) bool {
 	return slices.ContainsFunc(g.NICs, func(n NIC) bool { return s.network(n.Network).Gateway != nil })
 }
 
+// HasLogin reports whether a guest gets keys from cloud-init, and a gateway through which to use them.
+func (s *Spec) HasLogin(g Guest) bool { return g.CloudInit != nil && s.HasGateway(g) }
+
 // Gateways returns the gateways that a node needs for its guests, in the form that is sent to it.
 func (s *Spec) Gateways(onNode func(guest string) bool) (all []*api.Gateway) {
 	for _, n := range s.Networks {

@@ -9,8 +9,8 @@ import (
 // spliceBytes is the buffer for each direction of a connection.
 const spliceBytes = 32 << 10
 
-// plainEnd is the Unix socket of an agent that does not ask for frames. Its writes go straight into the agent's queue,
-// and it cannot tell of a reset.
+// plainEnd is the Unix socket of an older agent, which sends bare bytes. It has no way to signal a reset, and nothing
+// to flush, because a write goes straight into the agent's queue.
 type plainEnd struct{ stream }
 
 func (plainEnd) Wait() error           { return nil }

@@ -123,9 +123,9 @@ func (c *Conn) CloseWrite() error {
 	return nil
 }
 
-// Abort ends the call once the guest is sure to get what was written, however long it is paused. The guest then reads a
-// reset or, after CloseWrite, the end of its input, and it cannot write any more. That is done when Read or Wait fails,
-// and Read then returns cause. An agent of release 78b78aa6 leaves the guest only 10 s. Abort counts as writing.
+// Abort ends the call once the guest is sure to get what was written. The guest then reads a reset or, after
+// CloseWrite, the end of its input, and it cannot write any more. That is done when Read or Wait fails, and Read then
+// returns cause. A paused guest has a day for it, or 10 s with an agent of release 78b78aa6. Abort counts as writing.
 func (c *Conn) Abort(cause error) {
 	_ = c.fail(cause) // an earlier reason stays
 	if !c.takesEnd {

@@ -162,7 +162,7 @@ func (r *runner) prepareScript() (err error) {
 		return err
 	}
 	for i, g := range cluster.Guests {
-		if g.CloudInit != nil && cluster.HasGateway(g) {
+		if cluster.HasLogin(g) {
 			s.Guests = append(s.Guests, jobscript.Guest{Name: g.Name, VCPUs: g.VCPUs})
 		} else if i == 0 {
 			return fault.WithHint(fault.New(fault.Invalid, "the job cannot log in to guest %s to run its command", g.Name),

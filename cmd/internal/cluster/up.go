@@ -184,7 +184,7 @@ func (w *bootWatch) Recv() (*api.Event, error) {
 // withLogins returns the guests that can have a login. unseen reports whether others have cloud_init, too.
 func withLogins(s *spec.Spec) (guests []access.Guest, unseen bool) {
 	for _, g := range s.Guests {
-		if g.CloudInit != nil && s.HasGateway(g) {
+		if s.HasLogin(g) {
 			guests = append(guests, access.Guest{Cluster: s.Name, Name: g.Name})
 		} else if g.CloudInit != nil {
 			unseen = true

@@ -69,9 +69,7 @@ func New(ctx context.Context, op api.OperatorClient, g access.Guest) (*Plan, err
 		return nil, err
 	}
 	p.epoch = status.GetEpoch()
-	p.HasLogin = slices.ContainsFunc(s.Guests, func(in spec.Guest) bool {
-		return in.Name == g.Name && in.CloudInit != nil && s.HasGateway(in)
-	})
+	p.HasLogin = slices.ContainsFunc(s.Guests, func(in spec.Guest) bool { return in.Name == g.Name && s.HasLogin(in) })
 	// Only the node knows whether the guest lacks firmware, or has excluded memory that its next boot would use.
 	_, err = op.Inject(ctx, p.reset(true))
 	return p, err

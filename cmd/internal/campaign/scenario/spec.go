@@ -119,7 +119,7 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 	}
 	var logins, disks []string
 	for _, g := range s.Guests {
-		if g.CloudInit != nil && s.HasGateway(g) {
+		if s.HasLogin(g) {
 			logins = append(logins, g.Name)
 		}
 		for _, d := range g.Disks {
