@@ -8,10 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/jonboulle/clockwork"
 
 	"fermata/coordinator"
 	"fermata/coordinator/coordinatortest"
+	"fermata/coordinator/store"
 	"fermata/imageio/prune"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -179,4 +181,79 @@ func TestScrub_ContinuesAfterTheClockWasSetBack(t *testing.T) {
 		clock.Advance(time.Hour)
 		return len(c.events("scrub-done")) > 1
 	})
+}
+
+// Release 32f69e7 deleted checkpoints only after automatic ones, and its records have neither field.
+func TestRetention_KeepsTheMeaningOfEarlierRules(t *testing.T) {
+	l, clock := newTimedRig(t, "n1")
+	log := &logBook{}
+	c := l.ready(0)
+	for _, name := range []string{"web", "later"} {
+		c.scheduled(name, "{every: never, keep: {last: 1}}", "a")
+	}
+	c.stop()
+	fence := l.election.Usurp()
+	for _, name := range []string{"web", "later"} {
+		err := l.store.UpdateCluster(t.Context(), fence, name, func(c *store.Cluster) error {
+			c.Retention, c.StandardDevices = "", name == "later" // which 78b78aa6 has created
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.change = func(cfg *coordinator.Config) { cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: log}) }
+	c = l.ready(0)
+	take := func(name string) {
+		clock.Advance(time.Second)
+		c.mustCheckpoint(name)
+	}
+	set := func(every string, last uint32) {
+		plan := &api.CheckpointSchedule{Every: every, Keep: &api.Retention{Last: last}}
+		if _, err := c.SetSchedule(t.Context(), &api.SetScheduleRequest{Cluster: "web", Schedule: plan}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	leaves := func(what, name string, n int) { // a deletion that has given way needs time to pass
+		c.awaitNext(clock, what, func(*api.ScheduleStatus) bool { return len(l.committed(name)) == n })
+	}
+	for range 3 {
+		set("never", 1) // the same rules again
+		take("web")
+		take("later")
+	}
+	leaves("the later cluster keeps one", "later", 1)
+	l.await("the keeper says why it deletes none", func() bool { return log.says("no checkpoint is deleted", "web") })
+	if left := l.committed("web"); len(left) != 3 || !c.schedule("web").GetKeepAfterAutomaticOnly() {
+		t.Fatalf("manual checkpoints leave %v, with the schedule %v", left, c.schedule("web"))
+	}
+
+	set("10m", 1)
+	leaves("an automatic checkpoint deletes them", "web", 1)
+	set("never", 2)
+	take("web")
+	take("web")
+	leaves("new rules apply after manual checkpoints", "web", 2)
+	if c.schedule("web").GetKeepAfterAutomaticOnly() {
+		t.Error("new rules are shown as those of an earlier release")
+	}
+}
+
+func TestRetention_DoubtsTheRulesInACheckpoint(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.scheduled("web", "{every: never, keep: {last: 1}}", "a")
+	c.mustCheckpoint("web")
+	if _, err := c.stopCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.DeleteCluster(t.Context(), &api.DeleteClusterRequest{Name: "web"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web"}); err != nil {
+		t.Fatal(err)
+	}
+	if got := c.schedule("web"); !got.GetKeepAfterAutomaticOnly() {
+		t.Errorf("schedule: %v", got)
+	}
 }

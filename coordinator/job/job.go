@@ -24,6 +24,7 @@ import (
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
+	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -144,6 +145,7 @@ func (j *Jobs) resume(ctx context.Context, c store.Cluster, s *spec.Spec, p oper
 			return fault.WithHint(fault.New(fault.Mismatch, "the checkpoints of cluster %s have other machines than this specification", c.Name),
 				"choose another key, or add --fresh to give them up")
 		}
+		now.Retention = schedule.Replacing(was.Policies.Checkpoint, s.Policies.Checkpoint, *now)
 		was.Policies.Inherit(s.Policies)
 		now.Spec, err = was.Encode()
 		return errors.Join(heldBy(c.Job.API())(now.Job), err)
@@ -158,6 +160,7 @@ func (j *Jobs) resume(ctx context.Context, c store.Cluster, s *spec.Spec, p oper
 func (j *Jobs) boot(ctx context.Context, c store.Cluster, s *spec.Spec, newest uint64, p operation.Progress) (*api.Event, error) {
 	err := j.update(ctx, c.Name, func(now *store.Cluster) (err error) {
 		now.Job.Void, now.Job.Oldest, now.Checkpoints = false, max(newest, now.Epoch)+1, store.Checkpoints{}
+		now.Retention = store.AfterAny
 		now.Spec, err = s.Encode()
 		return errors.Join(heldBy(c.Job.API())(now.Job), err)
 	})

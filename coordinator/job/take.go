@@ -118,7 +118,7 @@ func (j *Jobs) claim(ctx context.Context, a applicant) (release func(), err erro
 // create creates the record of an attempt's cluster. Checkpoints without a record may be those of the same job.
 func (j *Jobs) create(ctx context.Context, a applicant) (err error) {
 	c := store.Cluster{Name: a.spec.Name, Created: j.Clock.Now(), State: api.ClusterState_CLUSTER_STATE_STOPPED}
-	c.Job = a.successorOf(store.Job{UID: a.GetUid(), ID: a.GetId()}, 0)
+	c.Job, c.Retention = a.successorOf(store.Job{UID: a.GetUid(), ID: a.GetId()}, 0), store.AfterAny
 	if c.Spec, err = a.spec.Encode(); err != nil {
 		return err
 	}

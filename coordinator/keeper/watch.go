@@ -51,13 +51,13 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 			return nil
 		})
 	}
-	w.follow(c, now)
 	s, err := spec.Stored(c.Name, c.Spec)
 	if err != nil {
 		w.Logger.Error("no automatic checkpoints of a cluster whose record is damaged", "cluster", w.cluster, "error", err)
 		return now.Add(idle), nil
 	}
 	plan := s.Policies.Checkpoint
+	w.follow(c, plan, now)
 	w.tendTrickle(c, plan)
 	if w.old && !now.Before(w.deleteAt) { // first, because the next checkpoint may always be due already
 		if err := w.deleteOld(ctx, c, plan, now); err != nil {
@@ -97,8 +97,15 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 }
 
 // follow notices a new checkpoint, whoever has asked for it, and a clock that was set back.
-func (w *watch) follow(c store.Cluster, now time.Time) {
-	w.old = w.old || w.looked && !w.last.Equal(c.Checkpoints.Last)
+func (w *watch) follow(c store.Cluster, plan spec.Schedule, now time.Time) {
+	switch {
+	case w.old || !w.looked || w.last.Equal(c.Checkpoints.Last):
+	case schedule.RetainsAfterAny(plan, c):
+		w.old = true
+	case !plan.Keep.IsZero():
+		w.Logger.Info("no checkpoint is deleted after a manual one, because an earlier release may have stored the rules",
+			"cluster", w.cluster)
+	}
 	w.looked, w.last = true, c.Checkpoints.Last
 	if w.since.After(now) {
 		w.since = now
@@ -114,6 +121,7 @@ func (w *watch) take(ctx context.Context, state schedule.State) error {
 	now := w.Clock.Now()
 	switch {
 	case err == nil:
+		w.old = true
 		return nil
 	case ctx.Err() != nil:
 		return err // the next leader finds out how the checkpoint ended

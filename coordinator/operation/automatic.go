@@ -7,6 +7,7 @@ import (
 	"fermata/coordinator/assign"
 	"fermata/coordinator/history"
 	"fermata/coordinator/recovery"
+	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -147,21 +148,26 @@ func yielding(ctx context.Context, work func(ctx context.Context, giveWay contex
 // SetSchedule changes when automatic checkpoints of a cluster are taken, and which are kept. It
 // does not wait for an operation on the cluster. It first ends an automatic deletion, which
 // follows the old rules.
-func (r *Runner) SetSchedule(ctx context.Context, cluster string, schedule spec.Schedule) (*api.Cluster, error) {
+func (r *Runner) SetSchedule(ctx context.Context, cluster string, plan spec.Schedule) (*api.Cluster, error) {
 	end, err := r.Term.UsePacks(ctx, term.Work{Text: "change of the schedule of cluster " + cluster, Cluster: cluster})
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	text := "checkpoint every " + schedule.Every.String()
-	if schedule.Transient != spec.Never {
-		text += ", transient " + schedule.Transient.String()
+	text := "checkpoint every " + plan.Every.String()
+	if plan.Transient != spec.Never {
+		text += ", transient " + plan.Transient.String()
 	}
-	if schedule.Trickle != spec.Never {
-		text += ", trickle " + schedule.Trickle.String()
+	if plan.Trickle != spec.Never {
+		text += ", trickle " + plan.Trickle.String()
 	}
-	return r.setPolicy(ctx, cluster, text, func(c *store.Cluster) (err error) {
-		c.Spec, err = spec.WithSchedule(c.Spec, schedule)
+	return r.setPolicy(ctx, cluster, text, func(c *store.Cluster) error {
+		was, err := spec.Stored(c.Name, c.Spec)
+		if err != nil {
+			return err
+		}
+		c.Retention = schedule.Replacing(was.Policies.Checkpoint, plan, *c)
+		c.Spec, err = spec.WithSchedule(c.Spec, plan)
 		c.Checkpoints, c.Tier.Brake = c.Checkpoints.Forgiven(), tier.Brake{} // the reason for failures may be gone
 		return err
 	})

@@ -65,7 +65,7 @@ func (r *Runner) create(ctx context.Context, s *spec.Spec) (*api.Cluster, error)
 		return nil, err
 	}
 	defer release()
-	if err := r.storeCluster(ctx, s.Name, canonical, time.Now()); err != nil {
+	if err := r.storeCluster(ctx, s.Name, canonical, store.AfterAny); err != nil {
 		return nil, err
 	}
 	r.Logger.Info("cluster created", "cluster", s.Name, "guests", len(s.Guests))
@@ -73,11 +73,12 @@ func (r *Runner) create(ctx context.Context, s *spec.Spec) (*api.Cluster, error)
 }
 
 // storeCluster adds the record of a stopped cluster.
-func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte, created time.Time) error {
+func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte, retention store.Retention) error {
 	// Do not retry. If the first attempt succeeded unnoticed, a second one would return
 	// "exists", so report the unknown outcome to the caller.
 	return r.Store.CreateCluster(ctx, r.Term.Fence(), store.Cluster{
-		Name: name, Spec: canonical, Created: created, State: api.ClusterState_CLUSTER_STATE_STOPPED, StandardDevices: true,
+		Name: name, Spec: canonical, Created: time.Now(), State: api.ClusterState_CLUSTER_STATE_STOPPED,
+		StandardDevices: true, Retention: retention,
 	})
 }
 

@@ -300,7 +300,7 @@ func (r *restart) prepareRecord(ctx context.Context, src *source) error {
 	c, err := r.Store.Cluster(ctx, r.cluster)
 	if errors.Is(err, store.ErrNotFound) {
 		src.NoWayBack = true
-		return r.storeCluster(ctx, r.cluster, src.Spec, time.Now())
+		return r.storeCluster(ctx, r.cluster, src.Spec, store.AfterAutomatic) // any release may have written its rules
 	}
 	if err != nil {
 		return err

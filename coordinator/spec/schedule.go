@@ -22,7 +22,7 @@ type Schedule struct {
 	// MTBF is the mean time between failures of the cluster, from which Auto computes the
 	// interval, or LearnMTBF.
 	MTBF time.Duration
-	Keep prune.Retention // applied after each automatic checkpoint
+	Keep prune.Retention // applied after each checkpoint; but see store.Retention
 	// Transient is the time between transient checkpoints. With them, Every is the time between drains.
 	Transient Interval
 	// Trickle is the time between two looks for memory that can be stored ahead of the next checkpoint.

@@ -18,6 +18,8 @@ func scheduleStatus(c store.Cluster, plan spec.Schedule, now time.Time) *api.Sch
 		Schedule: plan.API(), IntervalMs: uint64(every.Milliseconds()),
 		CostMs: uint64(done.Cost.Milliseconds()), Failures: uint32(done.Failures), Reason: done.Reason,
 		LostMs: uint64(done.Lost.Milliseconds()),
+
+		KeepAfterAutomaticOnly: !plan.Keep.IsZero() && !schedule.RetainsAfterAny(plan, c),
 	}
 	if !done.Last.IsZero() {
 		out.LastUnixNs = done.Last.UnixNano()

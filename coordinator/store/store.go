@@ -69,6 +69,7 @@ type Cluster struct {
 	Lineage  Lineage
 
 	Checkpoints Checkpoints
+	Retention   Retention
 	Tier        Tier
 	Trickle     Trickle
 	Recovery    Recovery

@@ -1863,18 +1863,20 @@ func (x *Retention) GetLabelled() bool {
 
 // ScheduleStatus says what has become of a cluster's schedule.
 type ScheduleStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Schedule      *CheckpointSchedule    `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	IntervalMs    uint64                 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`   // between two checkpoints, also for "auto"; 0: none are taken
-	LastUnixNs    int64                  `protobuf:"varint,3,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"` // when the newest checkpoint was begun, automatic or not; 0: there is none
-	NextUnixNs    int64                  `protobuf:"varint,4,opt,name=next_unix_ns,json=nextUnixNs,proto3" json:"next_unix_ns,omitempty"` // when the next one is due; 0: none is, because the cluster is not running
-	CostMs        uint64                 `protobuf:"varint,5,opt,name=cost_ms,json=costMs,proto3" json:"cost_ms,omitempty"`               // how long a checkpoint takes until it is durable, on average; 0: unknown
-	Failures      uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                         // automatic checkpoints that have failed in a row since the newest checkpoint
-	Reason        string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the latest automatic checkpoint failed or was missed; empty: neither
-	BoundMs       uint64                 `protobuf:"varint,8,opt,name=bound_ms,json=boundMs,proto3" json:"bound_ms,omitempty"`            // time until the next checkpoint is durable that is rarely exceeded, by the cost model
-	LostMs        uint64                 `protobuf:"varint,9,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`               // work that a checkpoint takes from the guest that loses most, on average; 0: unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Schedule   *CheckpointSchedule    `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	IntervalMs uint64                 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`   // between two checkpoints, also for "auto"; 0: none are taken
+	LastUnixNs int64                  `protobuf:"varint,3,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"` // when the newest checkpoint was begun, automatic or not; 0: there is none
+	NextUnixNs int64                  `protobuf:"varint,4,opt,name=next_unix_ns,json=nextUnixNs,proto3" json:"next_unix_ns,omitempty"` // when the next one is due; 0: none is, because the cluster is not running
+	CostMs     uint64                 `protobuf:"varint,5,opt,name=cost_ms,json=costMs,proto3" json:"cost_ms,omitempty"`               // how long a checkpoint takes until it is durable, on average; 0: unknown
+	Failures   uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                         // automatic checkpoints that have failed in a row since the newest checkpoint
+	Reason     string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the latest automatic checkpoint failed or was missed; empty: neither
+	BoundMs    uint64                 `protobuf:"varint,8,opt,name=bound_ms,json=boundMs,proto3" json:"bound_ms,omitempty"`            // time until the next checkpoint is durable that is rarely exceeded, by the cost model
+	LostMs     uint64                 `protobuf:"varint,9,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`               // work that a checkpoint takes from the guest that loses most, on average; 0: unknown
+	// The rules in schedule.keep apply only after automatic checkpoints, because an earlier release may have stored them.
+	KeepAfterAutomaticOnly bool `protobuf:"varint,10,opt,name=keep_after_automatic_only,json=keepAfterAutomaticOnly,proto3" json:"keep_after_automatic_only,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *ScheduleStatus) Reset() {
@@ -1968,6 +1970,13 @@ func (x *ScheduleStatus) GetLostMs() uint64 {
 		return x.LostMs
 	}
 	return 0
+}
+
+func (x *ScheduleStatus) GetKeepAfterAutomaticOnly() bool {
+	if x != nil {
+		return x.KeepAfterAutomaticOnly
+	}
+	return false
 }
 
 type SetRecoveryRequest struct {
@@ -12605,7 +12614,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06hourly\x18\x02 \x01(\rR\x06hourly\x12\x14\n" +
 	"\x05daily\x18\x03 \x01(\rR\x05daily\x12\x16\n" +
 	"\x06weekly\x18\x04 \x01(\rR\x06weekly\x12\x1a\n" +
-	"\blabelled\x18\x05 \x01(\bR\blabelled\"\xb2\x02\n" +
+	"\blabelled\x18\x05 \x01(\bR\blabelled\"\xed\x02\n" +
 	"\x0eScheduleStatus\x12:\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1e.fermata.v1.CheckpointScheduleR\bschedule\x12\x1f\n" +
 	"\vinterval_ms\x18\x02 \x01(\x04R\n" +
@@ -12618,7 +12627,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\bfailures\x18\x06 \x01(\rR\bfailures\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x19\n" +
 	"\bbound_ms\x18\b \x01(\x04R\aboundMs\x12\x17\n" +
-	"\alost_ms\x18\t \x01(\x04R\x06lostMs\"b\n" +
+	"\alost_ms\x18\t \x01(\x04R\x06lostMs\x129\n" +
+	"\x19keep_after_automatic_only\x18\n" +
+	" \x01(\bR\x16keepAfterAutomaticOnly\"b\n" +
 	"\x12SetRecoveryRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x122\n" +
 	"\x06policy\x18\x02 \x01(\v2\x1a.fermata.v1.RecoveryPolicyR\x06policy\"\xa2\x01\n" +

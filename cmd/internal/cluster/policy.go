@@ -135,10 +135,11 @@ running. Settings that you leave out do not change.
 store it while the repository is idle, so the next checkpoint is durable sooner.
 auto looks 20 times between two checkpoints, or each minute with --every never.
 
-After each automatic checkpoint, the coordinator deletes the checkpoints that no
---keep rule keeps, also those that you have taken yourself. Without any rule, it
-deletes none. The newest intact checkpoint is always kept. The rules are those
-of "fermata repo prune".
+After each checkpoint, even with --every never, the coordinator deletes those that
+no --keep rule keeps, including manual ones. Without any rule, it deletes none.
+The newest intact checkpoint is always kept. The rules are those of "fermata repo
+prune". Rules that an earlier release may have stored apply only after automatic
+checkpoints, until you change them; "policy show" says so.
 
 --recovery says what the coordinator does after a failure:
   auto   restart the whole cluster from its newest intact checkpoint
@@ -172,7 +173,7 @@ the next start or restart on.
 				keep := schedule.GetKeep()
 				// Without any rule, nothing is deleted.
 				if keep != nil && !proto.Equal(keep, &api.Retention{}) && !proto.Equal(keep, cluster.GetSchedule().GetSchedule().GetKeep()) {
-					err := confirm(c.Context(), "after each automatic checkpoint, the coordinator will permanently delete the checkpoints of cluster "+
+					err := confirm(c.Context(), "after each checkpoint, the coordinator will permanently delete the checkpoints of cluster "+
 						args[0]+" that no --keep rule covers")
 					if err != nil {
 						return err

@@ -42,6 +42,8 @@ type Keep struct {
 	Daily    uint32 `json:"daily"`
 	Weekly   uint32 `json:"weekly"`
 	Labelled bool   `json:"labelled"`
+
+	AfterAutomaticOnly bool `json:"after_automatic_only,omitempty"` // no manual checkpoint leads to a deletion
 }
 
 // OfPolicy converts the policy of a cluster.
@@ -56,7 +58,10 @@ func ofSchedule(m *api.ScheduleStatus) Schedule {
 	s, keep := m.GetSchedule(), m.GetSchedule().GetKeep()
 	return Schedule{
 		Every: s.GetEvery(), IntervalMs: m.GetIntervalMs(), MTBF: s.GetMtbf(), Transient: s.GetTransient(),
-		Keep: Keep{Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(), Labelled: keep.GetLabelled()},
+		Keep: Keep{
+			Last: keep.GetLast(), Hourly: keep.GetHourly(), Daily: keep.GetDaily(), Weekly: keep.GetWeekly(),
+			Labelled: keep.GetLabelled(), AfterAutomaticOnly: m.GetKeepAfterAutomaticOnly(),
+		},
 		Last: instant(m.GetLastUnixNs()), Next: instant(m.GetNextUnixNs()), CostMs: m.GetCostMs(),
 		Failures: m.GetFailures(), Reason: m.GetReason(), LostMs: m.GetLostMs(), Trickle: s.GetTrickle(),
 	}
@@ -111,6 +116,9 @@ func (k Keep) text() string {
 	}
 	if rules == nil {
 		return "all"
+	}
+	if k.AfterAutomaticOnly {
+		return strings.Join(rules, ", ") + "; applied only after automatic checkpoints, until the rules are changed"
 	}
 	return strings.Join(rules, ", ")
 }

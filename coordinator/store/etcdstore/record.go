@@ -35,6 +35,7 @@ type clusterRecord struct {
 	Lineage  store.Lineage    `json:"lineage,omitzero"`
 
 	Checkpoints *checkpointsRecord `json:"checkpoints,omitempty"`
+	Retention   store.Retention    `json:"retention,omitempty"`
 	Tier        store.Tier         `json:"tier,omitzero"`
 	Trickle     store.Trickle      `json:"trickle,omitzero"`
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
@@ -110,7 +111,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
 		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
-		StandardDevices: c.StandardDevices, Tier: c.Tier, Trickle: c.Trickle,
+		StandardDevices: c.StandardDevices, Tier: c.Tier, Trickle: c.Trickle, Retention: c.Retention,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
 		r.Checkpoints = &checkpointsRecord{
@@ -142,7 +143,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
 		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
-		StandardDevices: r.StandardDevices, Tier: r.Tier, Trickle: r.Trickle,
+		StandardDevices: r.StandardDevices, Tier: r.Tier, Trickle: r.Trickle, Retention: r.Retention,
 	}
 	if k := r.Checkpoints; k != nil {
 		c.Checkpoints = store.Checkpoints{

@@ -93,6 +93,7 @@ func clusterChange(t *testing.T, e Environment) {
 		c.Lineage = store.Lineage{Oldest: 1, Origin: 2, Begun: someTime}
 		c.Recovery = store.Recovery{Attempts: 1, Tried: someTime, Phase: store.Pending, Failure: "lost", Noticed: someTime, Refused: someTime, Reason: "no room"}
 		c.Reliability, c.StandardDevices = store.Reliability{Failures: 3, Uptime: time.Hour}, true
+		c.Retention = store.AfterAutomatic
 		c.Job = store.Job{UID: 1000, ID: "7", Attempt: 5, After: 4, Ended: someTime, Void: true, Oldest: 3}
 		c.Completed = store.Completions{{ID: "stop-1"}, {ID: "restart-2", Checkpoint: 2}}
 	}
