@@ -235,6 +235,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	repositoryTried := make(chan struct{})
 	g.Go(func() error {
 		a.storage.Open(gctx, repositoryTried)
+		a.storage.Watch(gctx, a.tell)
 		return nil
 	})
 	g.Go(func() error {

@@ -26,7 +26,7 @@ func (a *Agent) Ping() {
 	}
 }
 
-// Ready returns nil if the agent serves calls, has opened the repository and holds a lease. Otherwise it returns the
+// Ready returns nil if the agent serves calls, has its repository and holds a lease. Otherwise it returns the
 // reason.
 func (a *Agent) Ready(context.Context) error {
 	if !a.health.serves.Load() {

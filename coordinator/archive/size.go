@@ -6,10 +6,8 @@ import (
 	"io/fs"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fermata/imageio/packstore"
-	"fermata/protocol/wait"
+	"fermata/internal/repowatch"
 )
 
 // Size is how much the repository holds.
@@ -46,30 +44,14 @@ type Space struct{ FreeBytes, TotalBytes uint64 }
 // WatchSpace reports the space again and again, with a pause in between, until ctx ends. It reports nil if the
 // repository is gone, or its file system fails or hangs.
 func (a *Archive) WatchSpace(ctx context.Context, pause time.Duration, report func(*Space)) {
-	for rest := time.Duration(0); wait.For(ctx, rest) == nil; rest = pause {
-		answer := make(chan *Space, 1)
-		go func() { answer <- a.space(ctx) }() // statfs(2) cannot be cancelled, so nobody waits for its end
-		late := time.NewTimer(glanceBudget)
-		for waits := true; waits; {
-			select {
-			case space := <-answer:
-				report(space)
-				waits = false
-			case <-late.C:
-				report(nil)
-			case <-ctx.Done():
-				waits = false
-			}
+	repowatch.Watch(ctx, a.RecordPath(), pause, func(s repowatch.Sight) {
+		if s.Problem != "" {
+			report(nil)
+			return
 		}
-		late.Stop()
-	}
+		report(&Space{FreeBytes: s.FreeBytes, TotalBytes: s.TotalBytes})
+	})
 }
 
-func (a *Archive) space(ctx context.Context) *Space {
-	var st unix.Statfs_t
-	// If the file system is not mounted, statfs(2) describes the one below it.
-	if _, err := a.storage(ctx).Created(); err != nil || unix.Statfs(a.dir, &st) != nil {
-		return nil
-	}
-	return &Space{FreeBytes: st.Bavail * uint64(st.Frsize), TotalBytes: st.Blocks * uint64(st.Frsize)}
-}
+// RecordPath returns the path of the file that makes the directory a repository.
+func (a *Archive) RecordPath() string { return a.repo.RecordPath() }

@@ -452,6 +452,9 @@ func decodeRecord(data []byte) (rec record, err error) {
 // ID returns the identifier of the repository, which is random and never changes.
 func (r *Repository) ID() string { return r.id }
 
+// RecordPath returns the path of the file that makes the directory a repository.
+func (r *Repository) RecordPath() string { return r.recordPath() }
+
 // Created returns when the file was written that makes the directory a repository.
 func (r *Repository) Created() (time.Time, error) {
 	info, err := r.files.FS.Stat(r.recordPath())

@@ -12,6 +12,7 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
+	"fermata/internal/repowatch"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
@@ -21,6 +22,8 @@ const (
 	openRetry = 2 * time.Second
 	// openPatience bounds how long the agent's start waits for the first attempt.
 	openPatience = 2 * time.Second
+	// lookEvery is the pause between two looks at an open repository. 1,000 nodes ask its server 100 times a second.
+	lookEvery = 10 * time.Second
 )
 
 // Config configures a Repository.
@@ -42,7 +45,7 @@ type Repository struct {
 
 	mu      sync.Mutex
 	open    *repository.Repository // nil until the repository is open; guarded by mu
-	problem error                  // why the last attempt to open it failed; nil if none has ended; guarded by mu
+	problem error                  // why the last attempt to open it, or look at it, failed; guarded by mu
 }
 
 // New returns a Repository that is not open yet. See Open.
@@ -64,17 +67,43 @@ func (r *Repository) failed(err error) (news bool) {
 	return news
 }
 
-// Problem returns why the repository cannot be used, or "" if it is open.
+// Problem returns why the repository cannot be used, or "" if it is open and was there at the last look.
 func (r *Repository) Problem() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case r.open != nil:
-		return ""
-	case r.problem == nil:
+	case r.problem != nil:
+		return r.problem.Error()
+	case r.open == nil:
 		return "its file system has not answered yet"
 	}
-	return r.problem.Error()
+	return ""
+}
+
+// Watch keeps Problem up to date until ctx ends, and calls changed after each change. Calls are still tried meanwhile,
+// because those for the tiers need no repository.
+//
+// Preconditions: Open has returned.
+func (r *Repository) Watch(ctx context.Context, changed func()) {
+	r.mu.Lock()
+	open := r.open
+	r.mu.Unlock()
+	if open == nil { // ctx has ended
+		return
+	}
+	repowatch.Watch(ctx, open.RecordPath(), lookEvery, func(s repowatch.Sight) {
+		switch s.Problem {
+		case r.Problem():
+			return
+		case "":
+			r.opened(open)
+			r.cfg.Log.Info("the repository is back", "repository", r.cfg.Repository.Dir)
+		default:
+			r.failed(errors.New(s.Problem))
+			r.cfg.Log.Error("the repository is lost; guests keep running", "problem", s.Problem)
+		}
+		changed()
+	})
 }
 
 // Within returns the repository for one call. Its operations end with ctx even if the file system
@@ -132,7 +161,7 @@ func (r *Repository) attempt(ctx context.Context) (*repository.Repository, error
 			repo, err = repository.Open(ctx, cfg)
 		}
 		if errors.Is(err, repository.ErrNotRepository) { // the coordinator has found it, so only this node lacks it
-			err = fault.New(fault.Unavailable, "there is no repository in %s; is its file system mounted?", cfg.Dir)
+			err = fault.New(fault.Unavailable, "%s", repowatch.Missing(cfg.Dir))
 		}
 		answer <- outcome{repo, err}
 	}()

@@ -1,0 +1,51 @@
+package repowatch
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestLook_NeedsTheRecord(t *testing.T) {
+	record := filepath.Join(t.TempDir(), "record")
+	if got := look(record); !strings.Contains(got.Problem, "is its file system mounted?") {
+		t.Errorf("an empty mount point: %+v", got)
+	}
+	if err := os.WriteFile(record, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got := look(record); got.Problem != "" || got.TotalBytes == 0 || got.Created.IsZero() {
+		t.Errorf("a repository: %+v", got)
+	}
+	if got := look(filepath.Join(record, "below")); !strings.Contains(got.Problem, "not a directory") {
+		t.Errorf("an error is not absence: %+v", got)
+	}
+}
+
+func TestWatch_ReportsAHangAndItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		answers, seen, looks := make(chan Sight), make(chan Sight, 10), make(chan bool, 10)
+		hang := func() Sight {
+			looks <- true
+			return <-answers
+		}
+		go watch(ctx, "/repo", time.Second, hang, func(s Sight) { seen <- s })
+		if got := <-seen; !strings.Contains(got.Problem, "/repo has not answered") {
+			t.Errorf("while it hangs: %+v", got)
+		}
+		time.Sleep(time.Hour)
+		if len(looks) != 1 {
+			t.Errorf("%d looks hang, want one", len(looks))
+		}
+		answers <- Sight{TotalBytes: 1}
+		if got := <-seen; got.Problem != "" {
+			t.Errorf("after the hang: %+v", got)
+		}
+		cancel()
+	})
+}
