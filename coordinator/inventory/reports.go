@@ -28,3 +28,15 @@ func (r *Registry) Reports() []Report {
 	}
 	return all
 }
+
+// Reported returns the latest registrations of those of the named nodes that have one. They must not be changed.
+func (r *Registry) Reported(names []string) (infos []*api.NodeInfo) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, name := range names {
+		if info := r.reported[name]; info != nil {
+			infos = append(infos, info)
+		}
+	}
+	return infos
+}

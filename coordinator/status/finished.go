@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"slices"
 
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
@@ -11,6 +12,10 @@ import (
 // poweredOff reports whether a guest has ended in good order.
 func poweredOff(g *api.GuestStatus) bool {
 	return g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
+}
+
+func allOff(guests []*api.GuestStatus) bool {
+	return len(guests) > 0 && !slices.ContainsFunc(guests, func(g *api.GuestStatus) bool { return !poweredOff(g) })
 }
 
 // PoweredOff asks the nodes how many guests of a cluster have powered off. It returns 0 unless all others run.
@@ -37,6 +42,13 @@ func KnownOff(c store.Cluster, nodes []*api.NodeInfo) (n int) {
 		}
 	}
 	return n
+}
+
+// Finished reports whether a cluster was started, and all its guests have powered off since, according to the latest
+// registrations of their nodes. These may be lost by now.
+func Finished(c store.Cluster, nodes []*api.NodeInfo) bool {
+	return c.State == api.ClusterState_CLUSTER_STATE_RUNNING && len(c.Assignments) > 0 &&
+		KnownOff(c, nodes) == len(c.Assignments)
 }
 
 // AllOff reports whether all guests that a cluster has on a node have powered off, according to its registration.

@@ -15,16 +15,18 @@ const reportDelay = 5 * time.Second
 
 // Heard tells the state of clusters from the latest heartbeats, without asking any node.
 type Heard struct {
-	alive map[string]*api.NodeInfo
-	at    map[string]time.Time
+	alive, last map[string]*api.NodeInfo // last includes the lost nodes
+	at          map[string]time.Time
 }
 
 // HeardOf indexes the reports of all nodes.
 func HeardOf(reports []inventory.Report) Heard {
-	h := Heard{make(map[string]*api.NodeInfo, len(reports)), make(map[string]time.Time, len(reports))}
+	n := len(reports)
+	h := Heard{make(map[string]*api.NodeInfo, n), make(map[string]*api.NodeInfo, n), make(map[string]time.Time, n)}
 	for _, r := range reports {
-		if !r.Lost {
-			h.alive[r.Node.GetName()], h.at[r.Node.GetName()] = r.Node, r.Heard
+		name := r.Node.GetName()
+		if h.last[name] = r.Node; !r.Lost {
+			h.alive[name], h.at[name] = r.Node, r.Heard
 		}
 	}
 	return h
@@ -34,7 +36,7 @@ func HeardOf(reports []inventory.Report) Heard {
 func (h Heard) Guests(c store.Cluster) []*api.GuestStatus {
 	guests := make([]*api.GuestStatus, 0, len(c.Assignments))
 	for _, name := range slices.Sorted(maps.Keys(c.Assignments)) {
-		g := guestStatus(c, &api.GuestSpec{Name: name}, h.alive)
+		g := guestStatus(c, &api.GuestSpec{Name: name}, h.alive, h.last)
 		if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && g.GetState() == api.GuestState_GUEST_STATE_ABSENT &&
 			h.at[g.GetNode()].Before(c.Lineage.Begun.Add(reportDelay)) { // the heartbeat is older than the guest
 			g = &api.GuestStatus{Name: name, Node: g.GetNode(), State: api.GuestState_GUEST_STATE_RUNNING}

@@ -85,6 +85,10 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 		}
 	}
 	live := r.liveGuests(ctx, infos, wanted)
+	last := make(map[string]*api.NodeInfo, len(infos))
+	for _, info := range infos {
+		last[info.GetName()] = info
+	}
 	caller, _ := identity.PeerFromContext(ctx) // without a certificate, it is no viewer
 	all := make([]*api.Cluster, 0, len(recs))
 	for _, rec := range recs {
@@ -109,16 +113,19 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 			continue
 		}
 		for _, g := range s.GuestSpecs() {
-			out.Guests = append(out.Guests, guestStatus(rec, g, live))
+			out.Guests = append(out.Guests, guestStatus(rec, g, live, last))
 		}
 		if rec.State == api.ClusterState_CLUSTER_STATE_RUNNING {
 			out.State, out.Reason = condition(out.Guests, live)
+		}
+		out.Leftovers = inventory.Leftovers(rec, infos, live)
+		if allOff(out.Guests) { // nothing is due, and nothing needs protection
+			rec.State = out.State
 		}
 		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
 		out.Tier = Tier(rec, s.Policies.Checkpoint, infos, r.cfg.Clock.Now())
 		out.Schedule.BoundMs = uint64(schedule.Cost(rec, s, schedule.ReadsAll(rec)).Bound().Milliseconds())
 		out.Recovery = recoveryStatus(rec, s.Policies, r.cfg.Clock.Now())
-		out.Leftovers = inventory.Leftovers(rec, infos, live)
 		for _, node := range slices.Sorted(maps.Keys(live)) {
 			for _, u := range live[node].GetUplinks() {
 				if u.GetCluster() == rec.Name {
@@ -131,8 +138,9 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	return all
 }
 
-// guestStatus combines the record of a guest with the report of its node.
-func guestStatus(rec store.Cluster, g *api.GuestSpec, live map[string]*api.NodeInfo) *api.GuestStatus {
+// guestStatus combines the record of a guest with the report of its node. live has the nodes that answer, and last the
+// latest registrations of all.
+func guestStatus(rec store.Cluster, g *api.GuestSpec, live, last map[string]*api.NodeInfo) *api.GuestStatus {
 	status := &api.GuestStatus{
 		Cluster: rec.Name, Name: g.GetName(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),
 		Adopted: g.GetAdopt() != "", State: api.GuestState_GUEST_STATE_ABSENT,
@@ -145,13 +153,14 @@ func guestStatus(rec store.Cluster, g *api.GuestSpec, live map[string]*api.NodeI
 		return status
 	}
 	status.Node = node
-	info := live[node]
-	if info == nil {
-		status.State = api.GuestState_GUEST_STATE_UNKNOWN
-		return status
+	info, answers := live[node]
+	if !answers {
+		info, status.State = last[node], api.GuestState_GUEST_STATE_UNKNOWN
 	}
 	for _, there := range info.GetGuests() {
-		if there.GetCluster() == rec.Name && there.GetName() == g.GetName() && !inventory.IsSuperseded(rec, there) {
+		// A guest that has powered off stays so, whatever becomes of its node.
+		known := answers || poweredOff(there) && rec.State == api.ClusterState_CLUSTER_STATE_RUNNING
+		if known && there.GetCluster() == rec.Name && there.GetName() == g.GetName() && !inventory.IsSuperseded(rec, there) {
 			return there
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 
+	"fermata/internal/nodestate"
 	"fermata/protocol/api"
 )
 
@@ -17,17 +18,20 @@ type nodeRow struct {
 
 func nodeRowOf(n *api.NodeInfo, alive bool) nodeRow {
 	problem := note(n.GetRepositoryProblem(), n.GetTier().GetProblem())
+	state := nodestate.Of(n, alive)
 	row := nodeRow{
-		NodeInfo: n, State: "alive", Mood: good, Note: note(problem, n.GetCordon()),
+		NodeInfo: n, State: string(state), Mood: good, Note: note(problem, n.GetCordon()),
 		UsedBytes: n.GetMemoryBytes() - min(n.GetMemoryFreeBytes(), n.GetMemoryBytes()),
 	}
 	switch {
-	case !alive:
-		row.State, row.Mood, row.Note = "lost", bad, note("last seen "+date(n.GetLastSeenUnixNs()), row.Note)
+	case state == nodestate.Lost:
+		row.Mood, row.Note = bad, note("last seen "+date(n.GetLastSeenUnixNs()), row.Note)
+	case state == nodestate.NoRepository:
+		row.Mood = bad
 	case problem != "":
 		row.Mood = warn
-	case n.GetCordon() != "":
-		row.State, row.Mood = "cordoned", idle
+	case state == nodestate.Cordoned:
+		row.Mood = idle
 	}
 	return row
 }

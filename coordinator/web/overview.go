@@ -26,23 +26,25 @@ type clusterRow struct {
 }
 
 func (s Site) clusterRow(c store.Cluster, heard status.Heard) clusterRow {
-	state, reason := heard.State(c)
+	standing := heard.Standing(c)
+	state := standing.State
 	row := clusterRow{Name: c.Name, State: status.Word(state), Mood: idle, Stable: s.ago(c.Checkpoints.Last)}
 	if newest, ok := c.Tier.Newest(); ok {
 		row.Transient = s.ago(newest.Begun)
 	}
 	var warning string
-	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+	if standing.Finished {
+		warning = c.Tier.DrainProblem
+	} else if c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
 		row.Guests, warning = len(c.Assignments), note(c.Checkpoints.Reason, c.Tier.Unprotected, c.Tier.DrainProblem)
 		row.atRisk = c.AtRisk(c.Checkpoints.Last, s.Now)
 		row.AtRisk = roughly(row.atRisk)
 	}
-	row.Note = note(cmp.Or(reason, c.Recovery.Failure), c.Recovery.Reason, warning)
+	row.Note = note(cmp.Or(standing.Reason, c.Recovery.Failure), c.Recovery.Reason, warning)
 	switch {
-	case state == api.ClusterState_CLUSTER_STATE_BROKEN, state == api.ClusterState_CLUSTER_STATE_DEGRADED,
-		c.Recovery.Phase != store.Healthy:
+	case standing.Stuck(), standing.Failure != store.Healthy:
 		row.Mood = bad
-	case state == api.ClusterState_CLUSTER_STATE_ENDED, warning != "":
+	case warning != "":
 		row.Mood = warn
 	case state == api.ClusterState_CLUSTER_STATE_RUNNING:
 		row.Mood = good

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/render"
+	"fermata/internal/nodestate"
 	"fermata/internal/plural"
 	"fermata/protocol/api"
 	"fermata/protocol/identity"
@@ -20,6 +21,7 @@ type Nodes struct {
 // Node is the output of "node show".
 type Node struct {
 	Name            string   `json:"name"`
+	State           string   `json:"state"` // alive, cordoned, no-repository or lost
 	Alive           bool     `json:"alive"`
 	LastSeen        Instant  `json:"last_seen"`
 	Address         string   `json:"address"`
@@ -52,7 +54,8 @@ func OfNodes(m *api.ListNodesReply) Nodes {
 // OfNode converts a node of the API.
 func OfNode(m *api.NodeInfo) Node {
 	return Node{
-		Name: m.GetName(), Alive: m.GetAlive(), LastSeen: instant(m.GetLastSeenUnixNs()),
+		Name: m.GetName(), State: string(nodestate.Of(m, m.GetAlive())),
+		Alive: m.GetAlive(), LastSeen: instant(m.GetLastSeenUnixNs()),
 		Address: m.GetAddress(), FabricAddress: m.GetFabricAddress(),
 		MemoryBytes: m.GetMemoryBytes(), MemoryFreeBytes: m.GetMemoryFreeBytes(), CPUs: m.GetCpus(),
 		QEMUVersion: m.GetQemuVersion(), Kernel: m.GetKernel(), KVM: m.GetKvm(),
@@ -68,7 +71,7 @@ func OfNode(m *api.NodeInfo) Node {
 func (d Nodes) WriteTable(w io.Writer) error {
 	rows := render.NewRows("NAME", "STATE", "ADDRESS", "GUESTS", "FREE", "MEMORY", "CPUS", "KVM", "QEMU", "LAST SEEN")
 	for _, n := range d.Nodes {
-		rows.Add(n.Name, n.state(), n.Address, len(n.Guests), render.Bytes(n.MemoryFreeBytes), render.Bytes(n.MemoryBytes),
+		rows.Add(n.Name, n.State, n.Address, len(n.Guests), render.Bytes(n.MemoryFreeBytes), render.Bytes(n.MemoryBytes),
 			n.CPUs, yesNo(n.KVM), n.QEMUVersion, render.Time(n.LastSeen.Time))
 	}
 	if err := rows.Write(w); err != nil {
@@ -88,7 +91,7 @@ func (d Nodes) WriteTable(w io.Writer) error {
 func (n Node) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("name", n.Name)
-	f.Add("state", n.state())
+	f.Add("state", n.State)
 	f.Add("cordon", n.Cordon)
 	f.Add("last seen", render.Time(n.LastSeen.Time))
 	f.Add("address", n.Address)
@@ -128,18 +131,6 @@ func (n Node) WriteTable(w io.Writer) error {
 		rows.Add(g.Cluster, g.Name, g.State, render.Bytes(g.MemoryBytes), g.VCPUs, g.pid())
 	}
 	return section(w, rows)
-}
-
-func (n Node) state() string {
-	switch {
-	case !n.Alive:
-		return "lost"
-	case n.Repository != "":
-		return "no-repository"
-	case n.Cordon != "":
-		return "cordoned"
-	}
-	return "alive"
 }
 
 // certificateWarning returns a warning if the node's certificate has expired or expires
