@@ -12,6 +12,7 @@
 // packages below together. These do the work:
 //
 //	term         the time of one leader: fenced writes, and one operation for each cluster
+//	duty         repeats the periodic work of a term, and knows its last success
 //	operation    starts, stops, checkpoints and restarts clusters; a successor can finish each
 //	incarnate    replaces the guests of a cluster by those of a plan, for a start or restart
 //	keeper       checkpoints, recovers, deletes and verifies without a command

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -29,7 +30,8 @@ func (r *Registry) Watch() {
 	ctx, ttl := r.cfg.Term.Context(), r.cfg.LeaseTTL
 	steady := r.begun   // since when nodes can register
 	var stored []string // the nodes that the store had when all were read; nil before
-	for pause, last := time.Duration(0), r.begun; wait.For(ctx, pause) == nil; {
+	pause, last := time.Duration(0), r.begun
+	judge := func(ctx context.Context) (time.Time, error) {
 		asked := time.Now()
 		infos, err := r.look(ctx, &stored)
 		now := time.Now()
@@ -43,7 +45,9 @@ func (r *Registry) Watch() {
 			r.mu.Unlock()
 		}
 		pause, last = min(lookEvery, ttl/4, max(r.untilExpiry(), hurried)), time.Now()
+		return last.Add(pause), err
 	}
+	r.cfg.Term.Duties.Serve(ctx, duty.Duty{Name: "leases", Do: judge, Log: r.cfg.Logger})
 }
 
 // look reads the nodes whose lease may have expired. The first time, it reads all nodes and sets stored.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
 )
@@ -14,7 +15,7 @@ import (
 const baseEvery = 5 * time.Second
 
 // baseDuty is the further duty for a cluster that has something in the tiers. The watch begins it.
-var baseDuty = duty{"bases of transient checkpoints", turnRetry,
+var baseDuty = role{"bases of transient checkpoints", turnRetry,
 	func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		bases := &tiers.BaseWatch{Tiers: k.Tiers}
 		return func(ctx context.Context) (next time.Time, err error) {
@@ -24,7 +25,7 @@ var baseDuty = duty{"bases of transient checkpoints", turnRetry,
 			}
 			c.Name = cluster // one that was deleted may have left marks
 			if err = bases.Look(ctx, c); err == nil && len(c.Tier.Partners) == 0 {
-				err = store.ErrNotFound // ends the duty
+				err = duty.ErrDone
 			}
 			return k.Clock.Now().Add(baseEvery), err
 		}

@@ -18,11 +18,11 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
-	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
 
@@ -83,8 +83,8 @@ type Keeper struct {
 	interests map[string]interest // by cluster; guarded by mu
 }
 
-// duty is one kind of work for a cluster.
-type duty struct {
+// role is one kind of duty for a cluster.
+type role struct {
 	name  string
 	retry time.Duration // pause after an error
 	// begin returns a function that does one thing that is due, and returns when to call it again. One
@@ -97,7 +97,7 @@ const (
 	recoveryDuty   = "recovery"
 )
 
-var duties = []duty{
+var duties = []role{
 	{checkpointDuty, turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&watch{Keeper: k, cluster: cluster}).look
 	}},
@@ -107,7 +107,7 @@ var duties = []duty{
 }
 
 // jobDuty is the further duty for the cluster of a batch job.
-var jobDuty = duty{"job", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+var jobDuty = role{"job", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 	return func(ctx context.Context) (time.Time, error) { return k.Jobs.Tend(ctx, cluster) }
 }}
 
@@ -176,7 +176,7 @@ func (k *Keeper) Look(cluster string) {
 // begin begins a duty for a cluster. If that has begun already, it may wake it.
 //
 // Preconditions: mu is held.
-func (k *Keeper) begin(cluster string, d duty, wakes bool) {
+func (k *Keeper) begin(cluster string, d role, wakes bool) {
 	at := post{cluster, d.name}
 	if waker, known := k.wakers[at]; known {
 		if wakes {
@@ -222,42 +222,32 @@ func (k *Keeper) spawn(work func()) bool {
 	return true
 }
 
-// serve does a duty until its cluster has been deleted, or the keeper is closed.
-func (k *Keeper) serve(d duty, at post, waker chan struct{}) {
+// serve does a duty until it is done, its cluster has been deleted, or the keeper is closed.
+func (k *Keeper) serve(d role, at post, waker chan struct{}) {
 	look := d.begin(k, at.cluster)
-	for {
-		next, err := look(k.ctx)
+	do := func(ctx context.Context) (time.Time, error) {
+		next, err := look(ctx)
 		switch {
-		case k.ctx.Err() != nil:
-			return
-		case errors.Is(err, store.ErrNotFound):
-			if k.forget(at, waker) {
-				return
-			}
-			continue
-		case fault.ClassOf(err) == fault.Busy:
-			k.Logger.Info("automatic work waits for its turn", "cluster", at.cluster, "work", d.name, "reason", err)
-		case err != nil:
-			k.Logger.Warn("cannot look after a cluster, retrying", "cluster", at.cluster, "work", d.name, "error", err)
+		case err == nil:
+			return next, nil
+		case !errors.Is(err, duty.ErrDone) && !errors.Is(err, store.ErrNotFound):
+			return time.Time{}, err // it is tried again after d.retry, whatever is due later
+		case k.forget(at, waker):
+			return next, duty.ErrDone
 		}
-		if err != nil {
-			// The end of our own work must not wake us before the work that we gave way to begins.
-			k.sleep(k.Clock.Now().Add(d.retry), nil)
-		} else {
-			k.sleep(next, waker)
-		}
+		return k.Clock.Now(), nil
 	}
+	k.Term.Duties.Serve(k.ctx, duty.Duty{
+		Name: d.name, Do: do, Retry: d.retry, Wake: waker, Clock: k.Clock, Log: k.Logger.With("cluster", at.cluster),
+	})
 }
 
-// sleep returns at a time, when waker receives a value, or when the keeper is closed.
-func (k *Keeper) sleep(until time.Time, waker <-chan struct{}) {
-	timer := k.Clock.NewTimer(k.Clock.Until(until))
-	defer timer.Stop()
-	select {
-	case <-waker:
-	case <-timer.Chan():
-	case <-k.ctx.Done():
-	}
+// serveSite begins a duty that concerns no single cluster.
+func (k *Keeper) serveSite(d duty.Duty) {
+	d.Log = k.Logger
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.spawn(func() { k.Term.Duties.Serve(k.ctx, d) })
 }
 
 // forget ends a duty for a cluster that does not exist. It returns false if the cluster may

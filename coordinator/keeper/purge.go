@@ -1,10 +1,12 @@
 package keeper
 
 import (
+	"context"
 	"time"
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/protocol/api"
 )
 
@@ -14,20 +16,17 @@ func (k *Keeper) WatchPurge(age time.Duration, a *archive.Archive) {
 	if age == 0 {
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.spawn(func() {
-		for k.ctx.Err() == nil {
-			pause := max(min(age/16, 24*time.Hour), time.Second)
-			switch warning, err := a.PurgeWarning(k.ctx, age, k.Clock.Now()); {
-			case err != nil && k.ctx.Err() == nil:
-				k.Logger.Warn("cannot check whether files are near the purge age", "error", err)
-				pause = min(pause, idle)
-			case warning != "":
-				k.Logger.Warn("a purge may soon destroy checkpoints", "reason", warning)
-				k.History.Record(&api.HistoryEntry{Kind: history.PurgeNear, Text: warning})
-			}
-			k.sleep(k.Clock.Now().Add(pause), nil)
+	pause := max(min(age/16, 24*time.Hour), time.Second)
+	look := func(ctx context.Context) (time.Time, error) {
+		warning, err := a.PurgeWarning(ctx, age, k.Clock.Now())
+		if err != nil {
+			return time.Time{}, err
 		}
-	})
+		if warning != "" {
+			k.Logger.Warn("a purge may soon destroy checkpoints", "reason", warning)
+			k.History.Record(&api.HistoryEntry{Kind: history.PurgeNear, Text: warning})
+		}
+		return k.Clock.Now().Add(pause), nil
+	}
+	k.serveSite(duty.Duty{Name: "purge warnings", Do: look, Retry: min(pause, idle), Clock: k.Clock})
 }

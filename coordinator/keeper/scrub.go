@@ -8,6 +8,7 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/record"
 	"fermata/imageio/scrub"
 	"fermata/internal/plural"
@@ -43,31 +44,28 @@ func (k *Keeper) Verify(v Verification, a *archive.Archive) {
 	if v.Every == 0 {
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.spawn(func() {
-		for k.ctx.Err() == nil {
-			period := k.Clock.Now().UnixNano() / int64(v.Every)
-			begins, next := time.Unix(0, period*int64(v.Every)), time.Unix(0, (period+1)*int64(v.Every))
-			done, err := k.History.Entries(k.ctx, func(e *api.HistoryEntry) bool {
-				op := e.GetOperation()
-				// One in a later period was dated by a clock that has been set back since.
-				inPeriod := op.GetBegunUnixNs() >= begins.UnixNano() && op.GetBegunUnixNs() < next.UnixNano()
-				return op.GetKind() == history.Scrub && inPeriod && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
-			})
-			if err != nil {
-				next = k.Clock.Now().Add(turnRetry)
-			} else if parts := max(v.Parts, 1); len(done) == 0 {
-				k.scrub(a, int(period%int64(parts))+1, parts)
-			}
-			k.sleep(next, nil)
+	verify := func(ctx context.Context) (time.Time, error) {
+		period := k.Clock.Now().UnixNano() / int64(v.Every)
+		begins, next := time.Unix(0, period*int64(v.Every)), time.Unix(0, (period+1)*int64(v.Every))
+		done, err := k.History.Entries(ctx, func(e *api.HistoryEntry) bool {
+			op := e.GetOperation()
+			// One in a later period was dated by a clock that has been set back since.
+			inPeriod := op.GetBegunUnixNs() >= begins.UnixNano() && op.GetBegunUnixNs() < next.UnixNano()
+			return op.GetKind() == history.Scrub && inPeriod && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
+		})
+		if err != nil {
+			return k.Clock.Now().Add(turnRetry), err
+		} else if parts := max(v.Parts, 1); len(done) == 0 {
+			err = k.scrub(a, int(period%int64(parts))+1, parts)
 		}
-	})
+		return next, err
+	}
+	k.serveSite(duty.Duty{Name: "verification", Do: verify, Clock: k.Clock})
 }
 
-func (k *Keeper) scrub(a *archive.Archive, part, parts int) {
+func (k *Keeper) scrub(a *archive.Archive, part, parts int) error {
 	op := &api.Operation{Kind: history.Scrub, By: history.Automatic, BegunUnixNs: k.Clock.Now().UnixNano()}
-	err := k.History.Run(k.ctx, op, func(ctx context.Context) (history.Result, error) {
+	return k.History.Run(k.ctx, op, func(ctx context.Context) (history.Result, error) {
 		report, err := a.Scrub(ctx, part, parts)
 		if err != nil && ctx.Err() != nil {
 			err = fault.Wrap(fault.Aborted, context.Cause(ctx), "cancelled")
@@ -77,9 +75,6 @@ func (k *Keeper) scrub(a *archive.Archive, part, parts int) {
 			plural.Count(report.Checkpoints, "checkpoint"), report.Bytes,
 			plural.Count(len(report.Damage), "damaged object"))}, err
 	})
-	if err != nil && k.ctx.Err() == nil {
-		k.Logger.Error("cannot verify the repository", "error", err)
-	}
 }
 
 // recordDamage adds an entry to the history for each cluster with damaged checkpoints, and one for other

@@ -7,6 +7,7 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/text"
@@ -24,33 +25,29 @@ const firstSweep = 5 * time.Minute
 // Sweep frees the data of deleted checkpoints until the keeper is closed. One sweep serves all clusters that have
 // deleted any since the last one. No operation waits for it.
 func (k *Keeper) Sweep(a *archive.Archive) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.spawn(func() {
-		reported, first := "", k.Clock.NewTimer(firstSweep)
-		defer first.Stop()
-		for rest := time.Duration(0); wait.For(k.ctx, rest) == nil; {
-			select {
-			case <-a.Garbage():
-			case <-first.Chan():
-			case <-k.ctx.Done():
-				return
-			}
-			worked, err := k.sweep(a)
-			if rest = sweepRest * worked; err == nil || k.ctx.Err() != nil {
-				reported = ""
-				continue
-			}
-			rest = min(max(rest, turnRetry), idle)
-			if why := text.OneLine(err); why != reported {
-				reported = why
-				k.Logger.Error("cannot free the space of deleted checkpoints, retrying", "error", err)
-				k.History.Record(&api.HistoryEntry{
-					Kind: history.Retention + history.Failed, Text: "cannot free the space of deleted checkpoints: " + why,
-				})
-			}
+	reported, first := "", k.Clock.After(firstSweep)
+	garbage := func(ctx context.Context) {
+		select {
+		case <-a.Garbage():
+		case <-first:
+		case <-ctx.Done():
 		}
-	})
+	}
+	sweep := func(ctx context.Context) (time.Time, error) {
+		worked, err := k.sweep(a)
+		if err == nil || ctx.Err() != nil {
+			reported = ""
+			return time.Now().Add(sweepRest * worked), nil
+		}
+		if why := text.OneLine(err); why != reported {
+			reported = why
+			k.History.Record(&api.HistoryEntry{
+				Kind: history.Retention + history.Failed, Text: "cannot free the space of deleted checkpoints: " + why,
+			})
+		}
+		return time.Now().Add(min(sweepRest*worked, idle)), err
+	}
+	k.serveSite(duty.Duty{Name: "sweep", Await: garbage, Do: sweep, Retry: turnRetry})
 }
 
 // keepApart waits until nothing uses packs, and keeps it so until end is called, if the rounds of some agent would fail

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
@@ -25,7 +26,7 @@ type Transients interface {
 
 // transientDuty is the further duty for a cluster with transient checkpoints. The watch begins it. It has a goroutine
 // of its own because the watch waits for the repository, which may hang.
-var transientDuty = duty{"transient checkpoints", time.Second,
+var transientDuty = role{"transient checkpoints", time.Second,
 	func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&protector{Keeper: k, cluster: cluster}).look
 	}}
@@ -62,9 +63,9 @@ func (p *protector) look(ctx context.Context) (next time.Time, err error) {
 	now := p.Clock.Now()
 	s, err := spec.Stored(c.Name, c.Spec)
 	if err != nil || s.Policies.Checkpoint.Transient == spec.Never {
-		return next, errors.Join(store.ErrNotFound, err) // ends the duty
+		return next, duty.ErrDone // the watch reports a damaged record
 	}
-	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING || p.finished(c) {
 		return now.Add(idle), nil
 	}
 	if p.incarnation != c.Since {

@@ -10,6 +10,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
 	"fermata/coordinator/store/memstore"
@@ -46,7 +47,8 @@ func TestProtector_BacksOffWhileTheTierIsFull(t *testing.T) {
   policies: {checkpoint: {every: 10m, transient: 1s}}, networks: [{name: lan, uplink: b, outside: ` + outside + `}]}`),
 			}))
 			p := &protector{cluster: "web", Keeper: New(Config{
-				Term: tm, Store: s, Operations: ops, Transients: ops, History: h, Clock: clock, Logger: log,
+				Nodes: inventory.New(inventory.Config{Term: tm, Store: s, History: h, Logger: log}),
+				Term:  tm, Store: s, Operations: ops, Transients: ops, History: h, Clock: clock, Logger: log,
 			})}
 			for second := 0; second < 300 && err == nil; second++ {
 				_, err = p.look(ctx)

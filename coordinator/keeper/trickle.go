@@ -14,8 +14,14 @@ type Trickles interface {
 }
 
 // trickleDuty is the further duty for a cluster whose memory is stored ahead.
-var trickleDuty = duty{"trickle", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
-	return k.Trickles.For(cluster)
+var trickleDuty = role{"trickle", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	tend := k.Trickles.For(cluster)
+	return func(ctx context.Context) (time.Time, error) {
+		if c, err := k.Store.Cluster(ctx, cluster); err == nil && k.finished(c) {
+			return k.Clock.Now().Add(idle), nil // its stop or restart wakes us
+		}
+		return tend(ctx)
+	}
 }}
 
 // tendTrickle begins that duty if there is something to store, or to free.

@@ -68,6 +68,12 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		return next, err
 	}
 	every := schedule.IntervalOf(plan, c, now)
+	if len(c.Tier.Kept) == 0 && w.finished(c) { // its last transient checkpoint is still drained on schedule
+		if err := w.forgive(ctx, c); err != nil {
+			return next, err
+		}
+		every = 0
+	}
 	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
 		if w.since = (time.Time{}); w.old {
 			return w.deleteAt, nil

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
@@ -68,11 +69,22 @@ func (l List) follow(ctx context.Context, once bool) error {
 
 // Lead stores what the leader learns from agents and from its own file, until the term ends.
 func (l List) Lead(t *term.Term) {
-	for saved := 0; l.Identity != nil && wait.For(t.Context(), every) == nil; {
-		if list := l.Identity.Revocations(); list.Len() != saved && l.save(t.Context(), t.Fence(), list) == nil {
+	if l.Identity == nil {
+		return
+	}
+	saved := 0
+	update := func(ctx context.Context) error {
+		list := l.Identity.Revocations()
+		if list.Len() == saved {
+			return nil
+		}
+		err := l.save(ctx, t.Fence(), list)
+		if err == nil {
 			saved = list.Len()
 		}
+		return err
 	}
+	t.Duties.Serve(t.Context(), duty.Duty{Name: "revocations", Do: duty.Every(every, update), Log: l.Logger})
 }
 
 var errBehind = fault.New(fault.Busy, "other certificates have been revoked meanwhile; try again")

@@ -1,25 +1,18 @@
 package term
 
 import (
-	"time"
+	"context"
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/store"
 )
 
 // Maintain maintains the store until the term ends.
 func (t *Term) Maintain(log hclog.Logger) {
-	ticker := time.NewTicker(store.MaintainEvery)
-	defer ticker.Stop()
-	for {
-		if err := t.store.Maintain(t.ctx, t.fence); err != nil && t.ctx.Err() == nil {
-			log.Warn("the store needs attention", "error", err)
-		}
-		select {
-		case <-ticker.C:
-		case <-t.ctx.Done():
-			return
-		}
-	}
+	t.Duties.Serve(t.ctx, duty.Duty{
+		Name: "etcd", Log: log,
+		Do: duty.Every(store.MaintainEvery, func(ctx context.Context) error { return t.store.Maintain(ctx, t.fence) }),
+	})
 }

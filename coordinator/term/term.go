@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/store"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -32,6 +33,8 @@ var ErrDeposed = fault.New(fault.Unavailable, "this coordinator no longer leads"
 // Concurrency: safe for use by several goroutines.
 type Term struct {
 	*admission
+
+	Duties duty.Roster // all periodic work of the term
 
 	store store.Store // immutable
 	fence store.Fence // immutable
