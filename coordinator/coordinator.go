@@ -34,6 +34,7 @@ import (
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
 	"fermata/coordinator/trickle"
+	"fermata/internal/repowatch"
 	"fermata/protocol/address"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -51,6 +52,8 @@ type Coordinator struct {
 
 	observer *observe.Observer // immutable
 	serves   atomic.Bool       // calls are being answered
+
+	repository atomic.Pointer[repowatch.Sight] // the latest; nil before the first look
 
 	// Set by Run before it serves anything, immutable afterwards.
 	store    store.Store
@@ -154,6 +157,10 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 	g.Go(func() error { return c.revocations().Follow(gctx) })
 	g.Go(func() error {
 		c.inquire(gctx)
+		return nil
+	})
+	g.Go(func() error {
+		c.watchRepository(gctx)
 		return nil
 	})
 	g.Go(func() error {

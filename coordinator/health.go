@@ -2,8 +2,10 @@ package coordinator
 
 import (
 	"context"
+	"time"
 
 	"fermata/coordinator/observe"
+	"fermata/internal/repowatch"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -24,11 +26,14 @@ func (c *Coordinator) Ping() {
 	}
 }
 
-// Ready returns nil if the coordinator serves calls, etcd answers, and this or another coordinator leads. Otherwise it
-// returns the reason.
+// Ready returns nil if the coordinator serves calls, etcd and the repository answer, and this or another coordinator
+// leads. Otherwise it returns the reason.
 func (c *Coordinator) Ready(ctx context.Context) error {
 	if !c.serves.Load() {
 		return fault.New(fault.Unavailable, "waiting for etcd or the repository, or shutting down")
+	}
+	if s := c.repository.Load(); s != nil && s.Problem != "" {
+		return fault.New(fault.Unavailable, "repository: %s", s.Problem)
 	}
 	leader, err := c.elector.Leader(ctx)
 	if err != nil {
@@ -43,12 +48,30 @@ func (c *Coordinator) Ready(ctx context.Context) error {
 	return nil
 }
 
+// repositoryLooks is the pause between two looks at the repository.
+const repositoryLooks = 5 * time.Second
+
+// watchRepository also runs on a standby, whose lost mount would otherwise show only when it has to lead.
+func (c *Coordinator) watchRepository(ctx context.Context) {
+	problem := ""
+	repowatch.Watch(ctx, c.archive.RecordPath(), repositoryLooks, func(s repowatch.Sight) {
+		switch c.repository.Store(&s); s.Problem {
+		case problem:
+		case "":
+			c.log.Info("the repository is back")
+		default:
+			c.log.Error("the repository is lost; guests keep running", "problem", s.Problem)
+		}
+		problem = s.Problem
+	})
+}
+
 // observe reports the state of the site as metrics while the term lasts.
 func (c *Coordinator) observe(l *leadership) {
 	l.term.Go(func() {
 		c.observer.Lead(l.term.Context(), observe.Leader{
 			Store: c.store, Nodes: l.nodes, History: l.history, Archive: c.archive,
-			LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock,
+			LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Term: l.term, Repository: c.repository.Load,
 		})
 	})
 }

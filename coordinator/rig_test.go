@@ -180,6 +180,7 @@ type client struct {
 	api.OperatorClient
 	registry api.RegistryClient
 	rig      *rig
+	process  *coordinator.Coordinator
 	stop     func() // stops the coordinator
 }
 
@@ -203,7 +204,7 @@ func (l *rig) start(i int) *client {
 	stop := run(l.t, fmt.Sprintf("coordinator %d", i), c.Run)
 	l.await("coordinator listens", func() bool { return len(c.Addresses()) == 1 })
 	cl := dial(l.t, l.address(i))
-	cl.rig, cl.stop = l, stop
+	cl.rig, cl.process, cl.stop = l, c, stop
 	return cl
 }
 

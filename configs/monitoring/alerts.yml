@@ -50,9 +50,17 @@ groups:
           summary: Cluster {{ $labels.cluster }} has failed, and has not been recovered.
           runbook: docs/alerts.md#fermataclusterfailed
 
+      - alert: FermataClusterDegraded
+        expr: sum by (cluster) (fermata_cluster_degraded) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A guest of cluster {{ $labels.cluster }} is paused, waits for its data, or cannot be stopped.
+          runbook: docs/alerts.md#fermataclusterdegraded
+
       - alert: FermataCheckpointOld
         expr: |
-          max by (cluster) (fermata_cluster_work_at_risk_seconds{level="stable"})
+          max by (cluster) (fermata_cluster_most_work_at_risk_seconds{level="stable"})
             > scalar(fermata:work_at_risk:limit_seconds)
         for: 5m
         labels: {severity: warning}
@@ -111,7 +119,9 @@ groups:
           runbook: docs/alerts.md#fermatarepositoryfull
 
       - alert: FermataRepositoryNotVerified
-        expr: time() - max(fermata_repository_verified_timestamp_seconds) > 8 * 86400
+        expr: |
+          time() - max(fermata_repository_verified_timestamp_seconds) > 8 * 86400
+            and time() - max(fermata_repository_created_timestamp_seconds) > 8 * 86400
         for: 1d
         labels: {severity: warning}
         annotations:
@@ -137,6 +147,14 @@ groups:
         annotations:
           summary: A purge may soon remove files that checkpoints need.
           runbook: docs/alerts.md#fermatapurgenear
+
+      - alert: FermataDutyFailing
+        expr: max by (duty) (fermata_duty_failing) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The leader's work "{{ $labels.duty }}" keeps failing.
+          runbook: docs/alerts.md#fermatadutyfailing
 
       - alert: FermataCertificateExpiring
         expr: |

@@ -3,12 +3,10 @@ package observe
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"sync"
 	"time"
 
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/recovery"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
@@ -28,13 +26,17 @@ const (
 )
 
 var (
-	clusters = &gauge{"fermata_clusters", "Clusters by the state that operations have left them in.", []string{"state"}}
+	clusters = &gauge{"fermata_clusters", "Clusters by their state.", []string{"state"}}
 	age      = &gauge{
 		"fermata_cluster_checkpoint_age_seconds", "Time since the newest checkpoint of at least this level.",
 		[]string{"cluster", "level"},
 	}
 	atRisk = &gauge{
 		"fermata_cluster_work_at_risk_seconds", "Time since the newest checkpoint, or since the start if that is later.",
+		[]string{"cluster", "level"},
+	}
+	mostAtRisk = &gauge{
+		"fermata_cluster_most_work_at_risk_seconds", "The most work at risk among the clusters that share a label.",
 		[]string{"cluster", "level"},
 	}
 	interval = &gauge{
@@ -47,6 +49,10 @@ var (
 	down = &gauge{
 		"fermata_cluster_failed", "Clusters that should run but have failed, by the phase of their recovery.",
 		[]string{"cluster", "phase"},
+	}
+	degraded = &gauge{
+		"fermata_cluster_degraded", "Clusters in which a guest is paused or waits, or whose stop has failed.",
+		[]string{"cluster"},
 	}
 )
 
@@ -77,70 +83,49 @@ func worse(a, b *exposure) *exposure {
 // group is one cluster, or all that share a label.
 type group struct {
 	levels   map[string]*exposure
+	most     map[string]time.Duration // work at risk, by level
 	failures int
 	failed   map[string]int // by phase
+	stuck    float64
 	tier     tiered
+}
+
+func (g *group) expose(level string, e *exposure) {
+	g.levels[level], g.most[level] = worse(g.levels[level], e), max(g.most[level], e.atRisk)
 }
 
 // census has the nodes by name.
 type census map[string]inventory.Report
 
-var errLost = errors.New("the node is lost")
-
-// fails reports whether a running cluster has lost a node or a guest. Its record says so only if it has a policy for
-// recovery.
-func (n census) fails(c store.Cluster) bool {
-	var its []*api.NodeInfo
-	for _, name := range c.AssignedNodes() {
-		if r, known := n[name]; known {
-			its = append(its, r.Node)
-		}
-	}
-	f, _ := recovery.Observe(c, inventory.Registered(its), func(node string) error {
-		if n[node].Lost {
-			return errLost
-		}
-		return nil
-	})
-	return f.Causes != 0
-}
-
-// atWork reports whether a cluster should run, and does not wait for the next attempt of its job.
-func atWork(c store.Cluster) bool {
-	return c.ShouldRun() && (!store.IsJobCluster(c.Name) || c.Job.Runs())
-}
-
-func (g *group) add(c store.Cluster, plan spec.Schedule, nodes census, now time.Time) {
-	if g.addTier(c, plan, nodes, now); !atWork(c) {
+func (g *group) add(c store.Cluster, standing status.Standing, plan spec.Schedule, nodes census, now time.Time) {
+	g.stuck += truth(standing.Stuck())
+	if g.addTier(c, standing, plan, nodes, now); !standing.AtWork {
 		return
 	}
 	g.failures = max(g.failures, c.Checkpoints.Failures)
-	switch {
-	case c.Recovery.Phase != store.Healthy:
-		g.failed[string(c.Recovery.Phase)]++
-	case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
-	case nodes.fails(c):
-		g.failed[string(store.Ignored)]++
+	if standing.Failure != store.Healthy {
+		g.failed[string(standing.Failure)]++
 	}
-	every := schedule.IntervalOf(plan, c, now)
-	g.levels[stable] = worse(g.levels[stable], exposureOf(c, c.Checkpoints.Last, every, now))
+	g.expose(stable, exposureOf(c, c.Checkpoints.Last, schedule.IntervalOf(plan, c, now), now))
 }
 
 func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports []inventory.Report, now time.Time) {
-	nodes := make(census, len(reports))
+	heard, nodes := status.HeardOf(reports), make(census, len(reports))
 	for _, r := range reports {
 		nodes[r.Node.GetName()] = r
 	}
 	states := map[api.ClusterState]float64{
 		api.ClusterState_CLUSTER_STATE_STOPPED: 0, api.ClusterState_CLUSTER_STATE_RUNNING: 0,
-		api.ClusterState_CLUSTER_STATE_BROKEN: 0,
+		api.ClusterState_CLUSTER_STATE_BROKEN: 0, api.ClusterState_CLUSTER_STATE_DEGRADED: 0,
+		api.ClusterState_CLUSTER_STATE_ENDED: 0,
 	}
 	groups := map[string]*group{}
 	for _, c := range records {
-		states[c.State]++
+		standing := heard.Standing(c)
+		states[standing.State]++
 		label := c.Name
 		switch {
-		case !atWork(c) && len(c.Tier.Kept) == 0:
+		case !standing.AtWork && !standing.Stuck() && len(c.Tier.Kept) == 0:
 			continue
 		case store.IsJobCluster(c.Name):
 			label = jobs
@@ -148,9 +133,9 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 			label = others
 		}
 		if groups[label] == nil {
-			groups[label] = &group{levels: map[string]*exposure{}, failed: map[string]int{}}
+			groups[label] = &group{levels: map[string]*exposure{}, most: map[string]time.Duration{}, failed: map[string]int{}}
 		}
-		groups[label].add(c, plans[c.Name].schedule, nodes, now)
+		groups[label].add(c, standing, plans[c.Name].schedule, nodes, now)
 	}
 	for state, n := range states {
 		s.add(clusters, n, status.Word(state))
@@ -162,12 +147,14 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 
 func (s scrape) group(label string, g *group, now time.Time) {
 	s.add(failures, float64(g.failures), label)
+	s.add(degraded, g.stuck, label)
 	s.tiered(label, g.tier)
 	for phase, n := range g.failed {
 		s.add(down, float64(n), label, phase)
 	}
 	for level, e := range g.levels {
 		s.add(atRisk, e.atRisk.Seconds(), label, level)
+		s.add(mostAtRisk, g.most[level].Seconds(), label, level)
 		if !e.last.IsZero() {
 			s.add(age, max(now.Sub(e.last), 0).Seconds(), label, level)
 		}

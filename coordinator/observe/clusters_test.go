@@ -70,6 +70,7 @@ func TestClusters_JobsShareTheSeriesOfTheLatest(t *testing.T) {
 	}
 	c := collector(records...)
 	wantSeries(t, c, atRisk, `{cluster="(jobs)",level="stable"} 600`)
+	wantSeries(t, c, mostAtRisk, `{cluster="(jobs)",level="stable"} 3600`) // of the one without a schedule
 	wantSeries(t, c, interval, `{cluster="(jobs)",level="stable"} 60`)
 	wantSeries(t, c, down, `{cluster="(jobs)",phase="asked"} 1`)
 }

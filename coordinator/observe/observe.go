@@ -31,9 +31,9 @@ type Config struct {
 //
 // Concurrency: safe for use by several goroutines.
 type Observer struct {
-	cfg     Config               // immutable
-	work    *work                // nil without metrics; immutable
-	leading atomic.Pointer[term] // nil unless the coordinator leads and has metrics
+	cfg     Config                 // immutable
+	work    *work                  // nil without metrics; immutable
+	leading atomic.Pointer[tenure] // nil unless the coordinator leads and has metrics
 }
 
 // New returns an Observer, and registers its metrics.

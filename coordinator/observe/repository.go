@@ -5,14 +5,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
+	"fermata/internal/repowatch"
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
 
 const (
-	// lookEvery is the pause between two questions for the free space.
+	// lookEvery is the pause between two questions whether the packs should be counted.
 	lookEvery = 5 * time.Second
 	// countRest is how many times as long as it has counted the packs the leader rests afterwards. A count reads the
 	// size of each pack, and must not keep a shared file system busy.
@@ -28,6 +32,7 @@ var (
 	packBytes    = &gauge{"fermata_repository_size_bytes", "Length of all packs.", nil}
 	freeBytes    = &gauge{"fermata_repository_free_bytes", "Free space of the repository's file system.", nil}
 	totalBytes   = &gauge{"fermata_repository_capacity_bytes", "Size of the repository's file system.", nil}
+	created      = &gauge{"fermata_repository_created_timestamp_seconds", "When the repository was made.", nil}
 	verified     = &gauge{
 		"fermata_repository_verified_timestamp_seconds",
 		"When the latest regular verification ended, or 0 if the history has none.", nil,
@@ -37,12 +42,10 @@ var (
 // repository measures the repository in the background, so that a scrape never waits for its file system.
 type repository struct {
 	mu       sync.Mutex
-	looked   bool           // guarded by mu, like all fields
-	space    *archive.Space // nil if the latest question has failed
-	size     *archive.Size  // nil before the first count
-	changed  bool           // an operation has ended since the latest count began
-	recalled bool           // verified includes the work of earlier leaders
-	verified int64          // in ns since 1970
+	size     *archive.Size // nil before the first count; guarded by mu, like all fields
+	changed  bool          // an operation has ended since the latest count began
+	recalled bool          // verified includes the work of earlier leaders
+	verified int64         // in ns since 1970
 }
 
 func (r *repository) update(change func()) {
@@ -61,14 +64,11 @@ func (r *repository) note(e *api.HistoryEntry) {
 }
 
 // watch measures until ctx ends.
-func (r *repository) watch(ctx context.Context, l Leader) {
+func (r *repository) watch(ctx context.Context, l Leader, log hclog.Logger) {
 	var others sync.WaitGroup
 	defer others.Wait()
 	others.Go(func() { r.recall(ctx, l.History) })
-	others.Go(func() { r.count(ctx, l.Archive) })
-	l.Archive.WatchSpace(ctx, lookEvery, func(space *archive.Space) {
-		r.update(func() { r.looked, r.space = true, space })
-	})
+	l.duties().Serve(ctx, duty.Duty{Name: "count of packs", Do: r.count(l.Archive), Retry: lookEvery, Log: log})
 }
 
 // recall finds the verifications of earlier leaders.
@@ -83,32 +83,31 @@ func (r *repository) recall(ctx context.Context, h *history.History) {
 	})
 }
 
-func (r *repository) count(ctx context.Context, a *archive.Archive) {
-	var last time.Time
-	for rest := time.Duration(0); wait.For(ctx, rest) == nil; {
+// count returns the work of a duty. After an error, the last size stays.
+func (r *repository) count(a *archive.Archive) func(context.Context) (time.Time, error) {
+	var last time.Time // when the latest count began, if it has succeeded
+	return func(ctx context.Context) (time.Time, error) {
 		due := time.Since(last) > countAfter
-		r.update(func() { due, r.changed = due || r.changed, false })
-		if rest = lookEvery; !due {
-			continue
+		if r.update(func() { due, r.changed = due || r.changed, false }); !due {
+			return time.Now().Add(lookEvery), nil
 		}
 		last = time.Now()
-		if size, err := a.Size(ctx); err == nil { // otherwise the last size stays, and repositoryUp tells the reason
-			r.update(func() { r.size = &size })
-			rest = max(rest, countRest*time.Since(last))
+		size, err := a.Size(ctx)
+		if err != nil {
+			last = time.Time{}
+			return time.Now().Add(countAfter), err
 		}
+		r.update(func() { r.size = &size })
+		return time.Now().Add(max(lookEvery, countRest*time.Since(last))), nil
 	}
 }
 
-func (r *repository) collect(s scrape) {
+func (r *repository) collect(s scrape, l Leader) {
 	r.mu.Lock()
-	looked, space, size, recalled, at := r.looked, r.space, r.size, r.recalled, r.verified
+	size, recalled, at := r.size, r.recalled, r.verified
 	r.mu.Unlock()
-	if looked {
-		s.add(repositoryUp, truth(space != nil))
-	}
-	if space != nil {
-		s.add(freeBytes, float64(space.FreeBytes))
-		s.add(totalBytes, float64(space.TotalBytes))
+	if l.Repository != nil {
+		s.sight(l.Repository())
 	}
 	if size != nil {
 		s.add(packs, float64(size.Packs))
@@ -116,5 +115,16 @@ func (r *repository) collect(s scrape) {
 	}
 	if recalled {
 		s.add(verified, float64(at)/1e9)
+	}
+}
+
+func (s scrape) sight(seen *repowatch.Sight) {
+	if seen == nil {
+		return
+	}
+	if s.add(repositoryUp, truth(seen.Problem == "")); seen.Problem == "" {
+		s.add(freeBytes, float64(seen.FreeBytes))
+		s.add(totalBytes, float64(seen.TotalBytes))
+		s.add(created, timestamp(seen.Created))
 	}
 }

@@ -9,15 +9,19 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
+	"fermata/coordinator/term"
+	"fermata/internal/nodestate"
+	"fermata/internal/repowatch"
 	"fermata/protocol/api"
 )
 
 // storeBudget bounds the one read of the store in a scrape. Prometheus waits for 10 s by default.
 const storeBudget = 5 * time.Second
 
-// Leader holds the parts of a term that an Observer reads. All are required.
+// Leader holds the parts of a term that an Observer reads. All are required unless they say otherwise.
 type Leader struct {
 	Store    store.Store
 	Nodes    *inventory.Registry
@@ -25,14 +29,24 @@ type Leader struct {
 	Archive  *archive.Archive
 	LeaseTTL time.Duration
 	Clock    clockwork.Clock // that dates checkpoints
+
+	Term       *term.Term              // optional: for its duties
+	Repository func() *repowatch.Sight // optional: the latest look at the repository, or nil before the first
 }
 
-// term is what an Observer knows while its coordinator leads.
-type term struct {
+// tenure is what an Observer knows while its coordinator leads.
+type tenure struct {
 	Leader
 	ctx        context.Context // ends with the term; a prometheus.Collector gets none
 	schedules  schedules
 	repository repository
+}
+
+func (l Leader) duties() *duty.Roster {
+	if l.Term == nil {
+		return &duty.Roster{}
+	}
+	return &l.Term.Duties
 }
 
 // Lead reports the state of clusters, nodes and the repository until ctx ends. Without metrics, it returns at once.
@@ -40,10 +54,10 @@ func (o *Observer) Lead(ctx context.Context, l Leader) {
 	if o.work == nil {
 		return
 	}
-	t := &term{Leader: l, ctx: ctx}
+	t := &tenure{Leader: l, ctx: ctx}
 	o.leading.Store(t)
 	defer o.leading.Store(nil)
-	t.repository.watch(ctx, l)
+	t.repository.watch(ctx, l, o.cfg.Logger)
 }
 
 // gauge describes a value that is read during a scrape.
@@ -82,7 +96,7 @@ var (
 
 	nodes       = &gauge{"fermata_nodes", "Nodes that hold a lease (alive), or not (lost).", []string{"state"}}
 	nodeLost    = &gauge{"fermata_node_lost", "1 for each node that is lost.", []string{"node"}}
-	nodeCutOff  = &gauge{"fermata_node_without_repository", "1 for each node that cannot open it.", []string{"node"}}
+	nodeCutOff  = &gauge{"fermata_node_without_repository", "1 for each node that cannot use it.", []string{"node"}}
 	leaseTTL    = &gauge{"fermata_node_lease_ttl_seconds", "Duration of the lease of a node.", nil}
 	oldestLease = &gauge{"fermata_node_lease_oldest_seconds", "Longest silence among the nodes that are alive.", nil}
 	nodeExpiry  = &gauge{
@@ -91,6 +105,16 @@ var (
 	}
 	guests = &gauge{"fermata_guests", "Guests that have not ended, on nodes that are alive.", nil}
 	memory = &gauge{"fermata_guest_memory_bytes", "Memory for guests on nodes that are alive.", []string{"state"}}
+
+	troubles = map[nodestate.State]*gauge{nodestate.Lost: nodeLost, nodestate.NoRepository: nodeCutOff}
+
+	dutyDone = &gauge{
+		"fermata_duty_last_success_timestamp_seconds",
+		"When periodic work of this kind has last succeeded under this leader, or 0.", []string{"duty"},
+	}
+	dutyFails = &gauge{
+		"fermata_duty_failing", "Periodic work of this kind whose latest attempt has failed.", []string{"duty"},
+	}
 )
 
 // state collects the gauges. It asks neither nodes nor the repository.
@@ -117,7 +141,19 @@ func (o state) Collect(to chan<- prometheus.Metric) {
 	s.add(leaseTTL, t.LeaseTTL.Seconds())
 	s.nodes(reports)
 	s.tiers(reports)
-	t.repository.collect(s)
+	t.repository.collect(s, t.Leader)
+	for _, d := range t.duties().States() {
+		s.add(dutyFails, float64(d.Failing), d.Name)
+		s.add(dutyDone, timestamp(d.Succeeded), d.Name)
+	}
+}
+
+// timestamp returns a time as Prometheus wants it, and 0 for none.
+func timestamp(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return float64(t.UnixNano()) / 1e9
 }
 
 func (s scrape) nodes(reports []inventory.Report) {
@@ -126,17 +162,16 @@ func (s scrape) nodes(reports []inventory.Report) {
 	var first *api.NodeInfo // whose certificate expires first
 	for _, r := range reports {
 		n := r.Node
+		if g := troubles[nodestate.Of(n, !r.Lost)]; g != nil {
+			s.add(g, 1, n.GetName())
+		}
 		if r.Lost {
-			s.add(nodeLost, 1, n.GetName())
 			continue
 		}
 		alive, total, free = alive+1, total+float64(n.GetMemoryBytes()), free+float64(n.GetMemoryFreeBytes())
 		silence = max(silence, time.Since(r.Heard))
 		for _, g := range n.GetGuests() {
 			running += truth(g.GetState() != api.GuestState_GUEST_STATE_DEAD)
-		}
-		if n.GetRepositoryProblem() != "" {
-			s.add(nodeCutOff, 1, n.GetName())
 		}
 		if at := n.GetCertificateNotAfterUnixNs(); at != 0 && (first == nil || at < first.CertificateNotAfterUnixNs) {
 			first = n

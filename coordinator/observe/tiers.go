@@ -30,7 +30,10 @@ type tiered struct {
 }
 
 // addTier also takes a cluster that has stopped, whose last work is only in the tiers until a drain succeeds.
-func (g *group) addTier(c store.Cluster, plan spec.Schedule, nodes census, now time.Time) {
+func (g *group) addTier(c store.Cluster, standing status.Standing, plan spec.Schedule, nodes census, now time.Time) {
+	if standing.Finished { // it needs no protection
+		c.State = standing.State
+	}
 	var lost []*api.NodeInfo
 	if len(c.Tier.Kept) > 0 {
 		for _, name := range c.Holders() {
@@ -48,7 +51,7 @@ func (g *group) addTier(c store.Cluster, plan spec.Schedule, nodes census, now t
 	g.tier.undrained += float64(t.GetUndrainedBytes())
 	g.tier.draining += truth(t.GetDrainingId() != "")
 	g.tier.stuck += truth(t.GetDrainProblem() != "")
-	if !atWork(c) {
+	if !standing.AtWork {
 		return
 	}
 	last := c.Checkpoints.Last // a stable checkpoint also survives the loss of a node
@@ -56,7 +59,7 @@ func (g *group) addTier(c store.Cluster, plan spec.Schedule, nodes census, now t
 		last = newest.Begun
 	}
 	every := time.Duration(t.GetIntervalMs()) * time.Millisecond
-	g.levels[api.LevelTransient] = worse(g.levels[api.LevelTransient], exposureOf(c, last, every, now))
+	g.expose(api.LevelTransient, exposureOf(c, last, every, now))
 }
 
 func (s scrape) tiered(label string, t tiered) {

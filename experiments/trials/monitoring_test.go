@@ -51,10 +51,17 @@ func TestLong_Monitoring_EachAlertFires(t *testing.T) {
 		r.must(nil, "cluster", "create", "-f", r.spec(nil))
 	}
 	p.await("count(fermata_ready == 1) == 3")
+	p.await("fermata_repository_verified_timestamp_seconds == 0")
+	p.await(`min_over_time(fermata_leader[5s]) == 1 and count_over_time(fermata_leader[5s]) > 2`) // rules have seen it
+	if firing := p.firing(); firing["RepositoryNotVerified"] != "" {
+		t.Errorf("a new site raises %v", firing)
+	}
+	r.inMounts("touch", "-d", "9 days ago", filepath.Join(small, "repository", "fermata-repository"))
 	p.fires("RepositoryNotVerified", "eight days")
 	r.must(nil, "cluster", "start", "tiered", "--on", "g1=n1")
 	r.must(nil, "cluster", "start", "plain", "--on", "g1=n2")
 	p.work(spans)
+	p.holdGuest()
 	p.breakRepository(small)
 	p.loseNodeAndRepository(small)
 	p.replaceCoordinator()
@@ -86,6 +93,12 @@ func (p *prometheus) work(spans *collector) {
 		firing := p.firing()
 		return len(firing) == 2 && firing["CheckpointOld"] != "" && firing["RepositoryNotVerified"] != ""
 	})
+}
+
+func (p *prometheus) holdGuest() {
+	p.must(nil, "inject", "plain", "pause", "--guests", "g1", "--for", "5m")
+	p.fires("ClusterDegraded", "plain")
+	p.must(nil, "inject", "clear", "plain")
 }
 
 // inMounts runs a program that sees the file systems of the lab.
@@ -133,6 +146,8 @@ func (p *prometheus) loseNodeAndRepository(mount string) {
 	p.check(err)
 	p.inMounts("mount", "-t", "tmpfs", "empty", mount)
 	p.fires("RepositoryUnavailable", "on the leader")
+	p.fires("RepositoryUnavailable", "on n1")
+	p.fires("DutyFailing", "count of packs")
 	p.fires("CheckpointOverdue", "plain is behind its schedule of stable")
 	p.fires("DrainFailing", "tiered")
 	p.fires("DaemonDown", "cannot scrape")

@@ -130,9 +130,9 @@ func (p *prometheus) checkDashboard() {
 			queries = append(queries, target.Expr)
 		}
 	}
-	// An alternative in a query could hide a misspelt name. No node of the trial starts without its repository.
+	// An alternative in a query could hide a misspelt name.
 	for _, name := range captures(`\b(fermata_\w+)`, text+p.contents(monitoringDir, "alerts.yml")) {
-		if name != "fermata_node_without_repository" && !slices.Contains(queries, name) {
+		if !slices.Contains(queries, name) {
 			queries = append(queries, name)
 		}
 	}
