@@ -31,11 +31,11 @@ func examine(t *testing.T, settings string, flags ...string) (checks map[string]
 	if err := config.Read(head.file("agent.yaml"), &agent); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(agent.StateDir, 0o700); err != nil {
+	if err := os.Mkdir(string(agent.StateDir), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	files := func() []string {
-		return append(namesBelow(t, filepath.Dir(string(head))), namesBelow(t, filepath.Dir(agent.MemoryDir))...)
+		return append(namesBelow(t, filepath.Dir(string(head))), namesBelow(t, filepath.Dir(string(agent.MemoryDir)))...)
 	}
 	before := files()
 	checks, failed = report(t, fault.Unavailable, append([]string{"doctor", "--dir", string(head)}, flags...)...)
@@ -96,7 +96,7 @@ func TestDoctor_ThatIsKilledLeavesNoGuest(t *testing.T) {
 	t.Setenv(playProgram, "1")
 	head.edit(t, "agent.yaml", "cgroup:", "qemu_user: no-such-user\ncgroup:") // ends the next trial early
 	report(t, fault.Unavailable, "doctor", "--dir", string(head))
-	for _, dir := range []string{agent.StateDir, filepath.Dir(agent.MemoryDir)} {
+	for _, dir := range []string{string(agent.StateDir), filepath.Dir(string(agent.MemoryDir))} {
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 			t.Errorf("the next doctor has left %v in %s (%v)", left, dir, err)
 		}

@@ -50,7 +50,7 @@ func (n node) admit(job admission.Job) error {
 	if f.Plaintext {
 		return fault.New(fault.Invalid, "jobs need certificates, but %s says plaintext", n.config)
 	}
-	id, err := identity.Load(f.Certificate, f.Key, f.CA)
+	id, err := identity.Load(string(f.Certificate), string(f.Key), string(f.CA))
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,7 @@ func (h *hook) couldAdmit(context.Context) error {
 	if f.Plaintext {
 		return fmt.Errorf("jobs need certificates, but %s says plaintext", h.here.config)
 	}
-	if _, err := identity.Load(f.Certificate, f.Key, f.CA); err != nil {
+	if _, err := identity.Load(string(f.Certificate), string(f.Key), string(f.CA)); err != nil {
 		return err
 	}
 	dir := doctor.Existing(string(jobs))

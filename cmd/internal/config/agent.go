@@ -1,13 +1,17 @@
 package config
 
-import "time"
+import (
+	"time"
+
+	"fermata/protocol/identity"
+)
 
 // Agent is the content of an agent's configuration file. configs/agent.yaml explains the
 // fields.
 type Agent struct {
 	Name      string `yaml:"name"`
-	StateDir  string `yaml:"state_dir"`
-	MemoryDir string `yaml:"memory_dir"`
+	StateDir  Path   `yaml:"state_dir"`
+	MemoryDir Path   `yaml:"memory_dir"`
 
 	GuestMemory string `yaml:"guest_memory"`
 
@@ -19,10 +23,10 @@ type Agent struct {
 	FabricAdvertise string   `yaml:"fabric_advertise"`
 	Coordinators    []string `yaml:"coordinators" as:"hosts"`
 
-	Certificate string `yaml:"certificate" as:"path"`
-	Key         string `yaml:"key" as:"path"`
-	CA          string `yaml:"ca" as:"path"`
-	Plaintext   bool   `yaml:"plaintext"`
+	Certificate Path `yaml:"certificate"`
+	Key         Path `yaml:"key"`
+	CA          Path `yaml:"ca"`
+	Plaintext   bool `yaml:"plaintext"`
 
 	// Storage says how the node writes to the repository.
 	Storage struct {
@@ -37,7 +41,7 @@ type Agent struct {
 	MemoryMiB   int64         `yaml:"memory_mib"`
 	AgentMiB    int64         `yaml:"agent_mib"`
 	CaptureMiB  int64         `yaml:"capture_mib"`
-	QEMU        string        `yaml:"qemu" as:"path"`
+	QEMU        Path          `yaml:"qemu"`
 	DrainBudget time.Duration `yaml:"drain_budget"`
 	ConsoleMiB  int64         `yaml:"console_mib"`
 	ScratchMiB  int64         `yaml:"scratch_mib"`
@@ -47,10 +51,10 @@ type Agent struct {
 	NoPacing        bool `yaml:"no_pacing"`
 	NoReferences    bool `yaml:"no_references"`
 
-	AllowedPaths []string `yaml:"allowed_paths"`
+	AllowedPaths []Path `yaml:"allowed_paths"`
 
 	QEMUUser string `yaml:"qemu_user"`
-	Cgroup   string `yaml:"cgroup" as:"path"`
+	Cgroup   Path   `yaml:"cgroup"`
 
 	Bridges map[string]string `yaml:"bridges"`
 
@@ -61,13 +65,18 @@ type Agent struct {
 	Metrics Metrics `yaml:"metrics"`
 	Traces  Traces  `yaml:"traces"`
 
-	JobsDir    string   `yaml:"jobs_dir"`
+	JobsDir    Path     `yaml:"jobs_dir"`
 	JobBridges []string `yaml:"job_bridges"`
+}
+
+// Files returns the files of the agent's certificate.
+func (a Agent) Files() identity.Files {
+	return identity.Files{Cert: string(a.Certificate), Key: string(a.Key), CA: string(a.CA)}
 }
 
 // Tier says where a node keeps transient checkpoints.
 type Tier struct {
-	Dir          string `yaml:"dir"`
+	Dir          Path   `yaml:"dir"`
 	SizeMiB      int64  `yaml:"size_mib"`
 	FailureGroup string `yaml:"failure_group,omitempty"`
 }

@@ -15,6 +15,9 @@ import (
 	"fermata/protocol/fault"
 )
 
+// Path is the type of every setting that names a file or a directory.
+type Path = setting.Path
+
 // Read decodes a daemon's configuration file. An error names the line and the key of each problem.
 func Read(path string, into any) error {
 	err := setting.Reader{}.Read(path, into)
@@ -45,7 +48,7 @@ func RepositoryHere() (Repository, error) {
 // otherwise 0.
 func PurgeAgeHere(dir string) time.Duration {
 	var c Coordinator
-	if Read(coordinatorPath, &c) != nil || filepath.Clean(c.Repository.Dir) != filepath.Clean(dir) {
+	if Read(coordinatorPath, &c) != nil || filepath.Clean(string(c.Repository.Dir)) != filepath.Clean(dir) {
 		return 0
 	}
 	return c.PurgeAge

@@ -1,6 +1,10 @@
 package config
 
-import "time"
+import (
+	"time"
+
+	"fermata/protocol/identity"
+)
 
 // Coordinator is the content of a coordinator's configuration file. configs/coordinator.yaml
 // explains the fields.
@@ -10,22 +14,22 @@ type Coordinator struct {
 
 	Repository Repository `yaml:",inline"`
 
-	Certificate string `yaml:"certificate" as:"path"`
-	Key         string `yaml:"key" as:"path"`
-	CA          string `yaml:"ca" as:"path"`
-	Plaintext   bool   `yaml:"plaintext"`
+	Certificate Path `yaml:"certificate"`
+	Key         Path `yaml:"key"`
+	CA          Path `yaml:"ca"`
+	Plaintext   bool `yaml:"plaintext"`
 
 	Etcd struct {
-		Embedded    string        `yaml:"embedded" as:"path"`
+		Embedded    Path          `yaml:"embedded"`
 		Endpoints   []string      `yaml:"endpoints" as:"hosts"`
-		Certificate string        `yaml:"certificate" as:"path"`
-		Key         string        `yaml:"key" as:"path"`
-		CA          string        `yaml:"ca" as:"path"`
+		Certificate Path          `yaml:"certificate"`
+		Key         Path          `yaml:"key"`
+		CA          Path          `yaml:"ca"`
 		Prefix      string        `yaml:"prefix"`
 		LeaderTTL   time.Duration `yaml:"leader_ttl"`
 
 		Username     string         `yaml:"username"`
-		PasswordFile string         `yaml:"password_file"`
+		PasswordFile Path           `yaml:"password_file"`
 		CompactAfter *time.Duration `yaml:"compact_after"`
 	} `yaml:"etcd"`
 
@@ -67,6 +71,11 @@ type Coordinator struct {
 		// Describe is the former name of Status.
 		Describe *time.Duration `yaml:"describe"`
 	} `yaml:"timeouts"`
+}
+
+// Files returns the files of the coordinator's certificate.
+func (c Coordinator) Files() identity.Files {
+	return identity.Files{Cert: string(c.Certificate), Key: string(c.Key), CA: string(c.CA)}
 }
 
 // Command has the same fields as site.Command.

@@ -7,8 +7,8 @@ type Metrics struct {
 	Pprof     bool   `yaml:"pprof,omitempty"`
 }
 
-// Traces says where a daemon sends its spans. It has the same fields as monitor.Collector.
+// Traces says where a daemon sends its spans.
 type Traces struct {
 	Endpoint string `yaml:"endpoint,omitempty"`
-	CA       string `yaml:"ca,omitempty" as:"path"`
+	CA       Path   `yaml:"ca,omitempty"`
 }

@@ -10,15 +10,15 @@ import (
 // Key says where the key of an encrypted repository is. The zero value stands for a
 // repository without encryption.
 type Key struct {
-	File    string `yaml:"repository_key_file"`
+	File    Path   `yaml:"repository_key_file"`
 	Command string `yaml:"repository_key_command"` // prints the key
 }
 
 // Repository holds the settings that say where the repository and its key are. They are the
 // same in the configuration files of all daemons.
 type Repository struct {
-	Dir string `yaml:"repository" as:"path"`
-	Key Key    `yaml:",inline"`
+	Dir Path `yaml:"repository"`
+	Key Key  `yaml:",inline"`
 }
 
 // Load reads the key from its file or runs the command that prints it. It returns nil if k is
@@ -43,7 +43,7 @@ func (k Key) read(ctx context.Context) (*seal.Key, error) {
 	var err error
 	switch {
 	case k.File != "":
-		key, err = seal.KeyFile(k.File)
+		key, err = seal.KeyFile(string(k.File))
 	case k.Command != "":
 		key, err = seal.KeyCommand(ctx, k.Command)
 	default:

@@ -31,27 +31,36 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		return nodeagent.Config{}, err
 	}
 	cfg := nodeagent.Config{
-		Name: f.Name, StateDir: f.StateDir, MemoryDir: f.MemoryDir, GuestMemory: qemu.MemoryKind(f.GuestMemory),
+		Name: f.Name, StateDir: string(f.StateDir), MemoryDir: string(f.MemoryDir),
+		GuestMemory: qemu.MemoryKind(f.GuestMemory),
 		Repository: repository.Config{
-			Dir: f.Repository.Dir, Compression: f.Storage.Compression, WriteBytesPerSecond: f.Storage.MiBPerS << 20,
-			Direct: f.Storage.Direct == nil || *f.Storage.Direct, Preallocate: f.Storage.Preallocate,
+			Dir: string(f.Repository.Dir), Compression: f.Storage.Compression,
+			WriteBytesPerSecond: f.Storage.MiBPerS << 20,
+			Direct:              f.Storage.Direct == nil || *f.Storage.Direct, Preallocate: f.Storage.Preallocate,
 		},
 		RepositoryKey: f.Repository.Key.Load, // called later, so that a slow command does not delay guests
 		Listen:        f.Listen, Advertise: f.Advertise, FabricListen: f.FabricListen, FabricAdvertise: f.FabricAdvertise,
 		Coordinators: f.Coordinators, Plaintext: f.Plaintext,
 		MemoryBytes: f.MemoryMiB << 20, AgentBytes: f.AgentMiB << 20, CaptureBytes: f.CaptureMiB << 20,
-		QEMU: f.QEMU, ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
+		QEMU:         string(f.QEMU),
+		ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
-		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, AllowedPaths: f.AllowedPaths,
-		Tier: tier.Settings{Dir: f.Tier.Dir, Bytes: f.Tier.SizeMiB << 20, Group: f.Tier.FailureGroup},
+		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext,
+		Tier: tier.Settings{Dir: string(f.Tier.Dir), Bytes: f.Tier.SizeMiB << 20, Group: f.Tier.FailureGroup},
 		Jobs: admission.Dir(f.JobsDir), JobBridges: f.JobBridges,
 		Gateway:  gateway.Site{NATAllow: f.NATAllow, NATForJobs: f.NATForJobs, ForwardAddress: f.ForwardAddress},
-		QEMUUser: f.QEMUUser, Cgroup: f.Cgroup, Logger: log, Version: app.Version(),
+		QEMUUser: f.QEMUUser, Cgroup: string(f.Cgroup), Logger: log, Version: app.Version(),
+	}
+	if f.AllowedPaths != nil { // an empty list allows nothing, and none stands for the default
+		cfg.AllowedPaths = make([]string, len(f.AllowedPaths))
+		for i, path := range f.AllowedPaths {
+			cfg.AllowedPaths[i] = string(path)
+		}
 	}
 	if f.Plaintext {
 		return cfg, nil
 	}
-	id, err := daemonIdentity(identity.RoleAgent, cmp.Or(f.Name, "NAME"), f.Certificate, f.Key, f.CA)
+	id, err := daemonIdentity(identity.RoleAgent, cmp.Or(f.Name, "NAME"), f.Files())
 	if err != nil {
 		return cfg, err
 	}
@@ -118,7 +127,7 @@ when the node has neither an agent nor a guest.`,
 			}
 			cfg.Repository.Workers = runtime.GOMAXPROCS(0)
 			runtime.GOMAXPROCS(cfg.Repository.Workers + faultProcessors)
-			if err := armFailpoints(env, f.StateDir); err != nil {
+			if err := armFailpoints(env, string(f.StateDir)); err != nil {
 				return err
 			}
 			m, err := monitor.New(cmd.Context(), monitorConfig(identity.RoleAgent, f.Name, cfg.Identity, f.Metrics, f.Traces, logger))

@@ -129,7 +129,7 @@ func (c *checks) certificate(want identity.Peer, files identity.Files, plaintext
 	if name == "" {
 		name = "NAME"
 	}
-	id, err := daemonIdentity(want.Role, name, files.Cert, files.Key, files.CA)
+	id, err := daemonIdentity(want.Role, name, files)
 	if err != nil {
 		c.add("certificate", "", err)
 		return nil

@@ -42,8 +42,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	cfg, _ := agentConfig(f, hclog.NewNullLogger()) // the key and the certificate have their own checks
 	_, err := nodeagent.New(cfg)
 	c.add("settings", path, withoutCertificate(err)...)
-	id := c.certificate(identity.Peer{Role: identity.RoleAgent, Name: f.Name},
-		identity.Files{Cert: f.Certificate, Key: f.Key, CA: f.CA}, f.Plaintext)
+	id := c.certificate(identity.Peer{Role: identity.RoleAgent, Name: f.Name}, f.Files(), f.Plaintext)
 	var installation string
 	if id != nil {
 		installation = id.Installation()
@@ -145,31 +144,32 @@ func greet(ctx context.Context, addr string, id *identity.Identity) error {
 func (c *checks) agentDirectories(f config.Agent) {
 	var problems []error
 	if f.StateDir != "" {
-		problems = persistent(f.StateDir)
+		problems = persistent(string(f.StateDir))
 	}
 	if os.Geteuid() == 0 {
-		problems = append(problems, writable(cmp.Or(f.JobsDir, string(admission.DefaultDir))))
+		problems = append(problems, writable(cmp.Or(string(f.JobsDir), string(admission.DefaultDir))))
 	}
 	if f.Cgroup != "" && f.Cgroup != lifecycle.NoCgroup {
-		problems = append(problems, writable(f.Cgroup))
-		if fileSystemOf(f.Cgroup).Type != unix.CGROUP2_SUPER_MAGIC {
+		problems = append(problems, writable(string(f.Cgroup)))
+		if fileSystemOf(string(f.Cgroup)).Type != unix.CGROUP2_SUPER_MAGIC {
 			problems = append(problems, fmt.Errorf("cgroup: %s is not on a cgroup2 file system", f.Cgroup))
 		}
 	}
 	for _, dir := range f.AllowedPaths {
-		if _, err := os.Stat(dir); err != nil {
+		if _, err := os.Stat(string(dir)); err != nil {
 			problems = append(problems, warning{fmt.Errorf("allowed_paths: %w", err)})
 		}
 	}
-	c.add("directories", f.StateDir, problems...)
+	c.add("directories", string(f.StateDir), problems...)
 }
 
 func (c *checks) memory(f config.Agent, overdrafts []error) {
 	if f.MemoryDir == "" {
 		return // the check of the settings says so
 	}
-	found, problems := f.MemoryDir, []error{writable(f.MemoryDir), beyondMachine(f)}
-	st := fileSystemOf(f.MemoryDir)
+	dir := string(f.MemoryDir)
+	found, problems := dir, []error{writable(dir), beyondMachine(f)}
+	st := fileSystemOf(dir)
 	size := int64(st.Blocks) * st.Bsize
 	switch {
 	case st.Type != unix.TMPFS_MAGIC && st.Type != unix.HUGETLBFS_MAGIC:
@@ -203,7 +203,7 @@ func beyondMachine(f config.Agent) error {
 }
 
 func (c *checks) qemu(ctx context.Context, f config.Agent) {
-	info, err := probe.Binary(ctx, f.QEMU, nil)
+	info, err := probe.Binary(ctx, string(f.QEMU), nil)
 	if err != nil {
 		err = problem("install QEMU, or name its binary with the key qemu", "%w", err)
 	}

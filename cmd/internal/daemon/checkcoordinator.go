@@ -28,8 +28,7 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	}
 	log := hclog.NewNullLogger()
 	cfg, settingsErr := coordinatorSettings(f, log)
-	cfg.Identity = later.certificate(identity.Peer{Role: identity.RoleCoordinator},
-		identity.Files{Cert: f.Certificate, Key: f.Key, CA: f.CA}, f.Plaintext)
+	cfg.Identity = later.certificate(identity.Peer{Role: identity.RoleCoordinator}, f.Files(), f.Plaintext)
 	etcd, etcdErr := externalEtcd(f)
 	etcd.Embedded = embeddedEtcd(f, cfg.Identity, log)
 	// The settings of etcd belong to its own check.
@@ -76,7 +75,7 @@ func (c *checks) etcd(ctx context.Context, f config.Coordinator, etcd coordinato
 	case err != nil:
 		c.add("etcd", "", err)
 	case etcd.Embedded != nil:
-		c.add("etcd", "embedded, in "+f.Etcd.Embedded, persistent(f.Etcd.Embedded)...)
+		c.add("etcd", "embedded, in "+string(f.Etcd.Embedded), persistent(string(f.Etcd.Embedded))...)
 	case len(etcd.Endpoints) == 0:
 		c.add("etcd", "", problem("set etcd.embedded or etcd.endpoints", "missing"))
 	default:
@@ -84,7 +83,7 @@ func (c *checks) etcd(ctx context.Context, f config.Coordinator, etcd coordinato
 		defer cancel()
 		problems := []error{etcd.Try(ctx)}
 		if f.Etcd.Key != "" {
-			problems = append(problems, private(f.Etcd.Key))
+			problems = append(problems, private(string(f.Etcd.Key)))
 		}
 		c.add("etcd", "read from "+strings.Join(etcd.Endpoints, ", "), problems...)
 	}

@@ -15,31 +15,31 @@ import (
 
 // tier checks the directory for transient checkpoints, if there is one.
 func (c *checks) tier(f config.Agent) {
-	t := f.Tier
-	if t.Dir == "" {
+	t, path := f.Tier, string(f.Tier.Dir)
+	if path == "" {
 		return
 	}
-	problems := []error{writable(t.Dir)}
+	problems := []error{writable(path)}
 	var dir unix.Stat_t
-	if unix.Lstat(t.Dir, &dir) == nil &&
+	if unix.Lstat(path, &dir) == nil &&
 		(dir.Mode&unix.S_IFMT != unix.S_IFDIR || dir.Mode&0o022 != 0 || int(dir.Uid) != os.Geteuid()) {
 		problems = append(problems, problem("name a directory that does not exist yet",
-			"%s is not a directory that only user %d can write to", t.Dir, os.Geteuid()))
+			"%s is not a directory that only user %d can write to", path, os.Geteuid()))
 	}
-	st := fileSystemOf(t.Dir)
+	st := fileSystemOf(path)
 	if size := int64(st.Blocks) * st.Bsize >> 20; size > 0 && size < t.SizeMiB {
 		problems = append(problems, problem("lower tier.size_mib",
-			"tier.size_mib is %d, but the file system of %s holds only %d MiB", t.SizeMiB, t.Dir, size))
+			"tier.size_mib is %d, but the file system of %s holds only %d MiB", t.SizeMiB, path, size))
 	}
-	if st.Type != unix.TMPFS_MAGIC && sameFileSystem(t.Dir, f.Repository.Dir) {
+	if st.Type != unix.TMPFS_MAGIC && sameFileSystem(path, string(f.Repository.Dir)) {
 		problems = append(problems, warning{problem("use tmpfs, DAX or a local disk",
-			"%s is on the file system of the repository, and would hang with it", t.Dir)})
+			"%s is on the file system of the repository, and would hang with it", path)})
 	}
-	found := fmt.Sprintf("%s in %s, failure group %s", render.Bytes(t.SizeMiB<<20), t.Dir, cmp.Or(t.FailureGroup, f.Name))
+	found := fmt.Sprintf("%s in %s, failure group %s", render.Bytes(t.SizeMiB<<20), path, cmp.Or(t.FailureGroup, f.Name))
 	switch {
 	case st.Type != unix.TMPFS_MAGIC:
 		found += "; not on a tmpfs"
-	case sameFileSystem(t.Dir, doctor.Existing(f.MemoryDir)):
+	case sameFileSystem(path, doctor.Existing(string(f.MemoryDir))):
 		found += "; shares the tmpfs of memory_dir"
 	}
 	c.add("tier", found, problems...)

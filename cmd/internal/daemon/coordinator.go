@@ -45,7 +45,7 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 		return cfg, err
 	}
 	if !f.Plaintext {
-		if cfg.Identity, err = daemonIdentity(identity.RoleCoordinator, "NAME", f.Certificate, f.Key, f.CA); err != nil {
+		if cfg.Identity, err = daemonIdentity(identity.RoleCoordinator, "NAME", f.Files()); err != nil {
 			return cfg, err
 		}
 	}
@@ -57,7 +57,7 @@ func coordinatorConfig(ctx context.Context, f config.Coordinator, log hclog.Logg
 func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Config, error) {
 	cfg := coordinator.Config{
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext, WebListen: f.Web.Listen,
-		Repository: repository.Config{Dir: f.Repository.Dir},
+		Repository: repository.Config{Dir: string(f.Repository.Dir)},
 		PurgeAge:   f.PurgeAge,
 		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 	}
@@ -96,7 +96,7 @@ func embeddedEtcd(f config.Coordinator, id *identity.Identity, log hclog.Logger)
 	if f.Etcd.Embedded == "" {
 		return nil
 	}
-	return &etcdembed.Config{Dir: f.Etcd.Embedded, Identity: id, Logger: log.Named("etcd")}
+	return &etcdembed.Config{Dir: string(f.Etcd.Embedded), Identity: id, Logger: log.Named("etcd")}
 }
 
 // externalEtcd converts the settings for an external etcd, and reads the files that they name.
@@ -106,7 +106,7 @@ func externalEtcd(f config.Coordinator) (coordinator.Etcd, error) {
 		Username: f.Etcd.Username, CompactAfter: f.Etcd.CompactAfter,
 	}
 	if f.Etcd.PasswordFile != "" {
-		password, err := seal.ReadSecret(f.Etcd.PasswordFile)
+		password, err := seal.ReadSecret(string(f.Etcd.PasswordFile))
 		cfg.Password = strings.TrimRight(string(typed.Text(password)), "\r\n")
 		if err == nil && cfg.Password == "" {
 			err = fmt.Errorf("%s is empty", f.Etcd.PasswordFile)
@@ -116,7 +116,7 @@ func externalEtcd(f config.Coordinator) (coordinator.Etcd, error) {
 		}
 	}
 	if f.Etcd.Certificate != "" || f.Etcd.Key != "" || f.Etcd.CA != "" {
-		tlsConfig, err := etcdTLS(f.Etcd.Certificate, f.Etcd.Key, f.Etcd.CA)
+		tlsConfig, err := etcdTLS(string(f.Etcd.Certificate), string(f.Etcd.Key), string(f.Etcd.CA))
 		if err != nil {
 			return cfg, err
 		}

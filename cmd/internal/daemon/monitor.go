@@ -20,8 +20,12 @@ func monitorConfig(role identity.Role, name string, id *identity.Identity, m con
 		name, _ = os.Hostname() // it is only a label
 	}
 	return monitor.Config{
-		Role: role, Name: name, Identity: id, Listener: monitor.Listener(m), Collector: monitor.Collector(t), Logger: log,
+		Role: role, Name: name, Identity: id, Listener: monitor.Listener(m), Collector: collector(t), Logger: log,
 	}
+}
+
+func collector(t config.Traces) monitor.Collector {
+	return monitor.Collector{Endpoint: t.Endpoint, CA: string(t.CA)}
 }
 
 // monitoring checks the settings for metrics and traces, if there are any.
@@ -34,6 +38,6 @@ func (c *checks) monitoring(ctx context.Context, role identity.Role, m config.Me
 		c.add("metrics", m.Listen, err)
 	}
 	if t != (config.Traces{}) {
-		c.add("traces", t.Endpoint, monitor.Collector(t).Validate())
+		c.add("traces", t.Endpoint, collector(t).Validate())
 	}
 }

@@ -114,7 +114,7 @@ type Config struct {
 
 // Run runs all checks. It returns an error only if ctx ends.
 func Run(ctx context.Context, cfg Config) (Report, error) {
-	cfg.QEMU = cmp.Or(cfg.QEMU, cfg.Agent.QEMU)
+	cfg.QEMU = cmp.Or(cfg.QEMU, string(cfg.Agent.QEMU))
 	m := machine{Config: cfg}
 	var checks []Check
 	for _, check := range m.checks() {

@@ -23,7 +23,7 @@ const (
 func (m machine) sharedMemory() finding {
 	dir := shmDir
 	if m.Agent.MemoryDir != "" {
-		dir = Existing(m.Agent.MemoryDir)
+		dir = Existing(string(m.Agent.MemoryDir))
 	}
 	const remedy = "mount a tmpfs on " + shmDir + ", and set memory_dir to a directory below it"
 	var fs unix.Statfs_t

@@ -76,13 +76,13 @@ func (s *site) listens() bool {
 // create writes the files of the site. They lie on the file systems that the node's agent would use.
 func (s *site) create(ctx context.Context) (err error) {
 	parent := ""
-	if info, err := os.Stat(s.agent.StateDir); err == nil && info.IsDir() {
-		parent = s.agent.StateDir
+	if info, err := os.Stat(string(s.agent.StateDir)); err == nil && info.IsDir() {
+		parent = string(s.agent.StateDir)
 	}
 	if parent, err = typed.Abs(cmp.Or(parent, os.TempDir())); err != nil {
 		return err
 	}
-	memoryParent := Existing(cmp.Or(s.agent.MemoryDir, shmDir))
+	memoryParent := Existing(cmp.Or(string(s.agent.MemoryDir), shmDir))
 	s.leftovers = errors.Join(removeAbandoned(ctx, parent), removeAbandoned(ctx, memoryParent))
 	if s.dir, err = s.makeDir(parent); err != nil {
 		return err
@@ -129,11 +129,11 @@ func (s *site) makeDir(parent string) (string, error) {
 func (s *site) configureCoordinator() error {
 	id := s.files(identity.RoleCoordinator)
 	c := config.Coordinator{
-		Listen: s.target().Addresses, Repository: config.Repository{Dir: s.path("repository")},
-		Certificate: id.Cert, Key: id.Key, CA: id.CA,
+		Listen: s.target().Addresses, Repository: config.Repository{Dir: config.Path(s.path("repository"))},
+		Certificate: config.Path(id.Cert), Key: config.Path(id.Key), CA: config.Path(id.CA),
 		NodeLeaseTTL: stepBudget, // a busy machine is not a broken one
 	}
-	c.Etcd.Embedded, c.Etcd.LeaderTTL, c.Timeouts.Status = s.path("etcd"), stepBudget, signBudget
+	c.Etcd.Embedded, c.Etcd.LeaderTTL, c.Timeouts.Status = config.Path(s.path("etcd")), stepBudget, signBudget
 	return writeConfiguration(s.path("coordinator.yaml"), c)
 }
 
@@ -144,14 +144,17 @@ func (s *site) configureAgent() error {
 		return err
 	}
 	a, id := s.agent, s.files(identity.RoleAgent)
-	a.Name, a.StateDir, a.MemoryDir, a.JobsDir = trialName, s.path("state"), s.memoryDir, s.path("jobs")
-	a.Repository, a.Storage = config.Repository{Dir: s.path("repository")}, config.Agent{}.Storage
+	a.Name, a.MemoryDir = trialName, config.Path(s.memoryDir)
+	a.StateDir, a.JobsDir = config.Path(s.path("state")), config.Path(s.path("jobs"))
+	a.Repository, a.Storage = config.Repository{Dir: config.Path(s.path("repository"))}, config.Agent{}.Storage
 	a.Listen, a.FabricListen, a.Advertise, a.FabricAdvertise = addresses[0], addresses[1], "", ""
-	a.Coordinators, a.AllowedPaths = s.target().Addresses, []string{filepath.Dir(s.disk())}
-	a.Certificate, a.Key, a.CA, a.Plaintext, a.FabricPlaintext = id.Cert, id.Key, id.CA, false, false
+	a.Coordinators, a.AllowedPaths = s.target().Addresses, []config.Path{config.Path(filepath.Dir(s.disk()))}
+	a.Certificate, a.Key, a.CA = config.Path(id.Cert), config.Path(id.Key), config.Path(id.CA)
+	a.Plaintext, a.FabricPlaintext = false, false
 	a.MemoryMiB, a.AgentMiB, a.CaptureMiB = s.guestMiB, 0, 2*s.guestMiB
 	a.Bridges, a.JobBridges, a.NoPacing, a.Tier = nil, nil, true, config.Tier{}
-	if _, err := os.Stat(a.Cgroup); err != nil { // an agent would create it, or share the default with the node's
+	// An agent would create it, or share the default with the node's.
+	if _, err := os.Stat(string(a.Cgroup)); err != nil {
 		a.Cgroup = lifecycle.NoCgroup
 	}
 	return writeConfiguration(s.path("agent.yaml"), a)

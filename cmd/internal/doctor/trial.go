@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/remote"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -79,7 +80,7 @@ const (
 // try runs the trial. It leaves out the checks that depend on one that has failed.
 func (m machine) try(ctx context.Context) (checks []Check) {
 	t := trial{site: &site{program: m.Program, agent: m.Agent}}
-	t.site.agent.QEMU = m.QEMU
+	t.site.agent.QEMU = config.Path(m.QEMU)
 	defer func() {
 		var err error
 		if t.conn != nil {

@@ -125,10 +125,11 @@ func daemonChecks(ctx context.Context, dir string) (all []doctor.Check) {
 // machine use. It leaves out the one for etcd, which another authority has issued.
 func certificatesOf(dir string, a config.Agent, c config.Coordinator) []string {
 	paths, _ := filepath.Glob(filepath.Join(dir, "*.crt")) // fails only if dir contains a malformed pattern
-	for _, path := range []string{a.Certificate, a.CA, c.Certificate, c.CA} {
+	for _, path := range []string{a.Files().Cert, a.Files().CA, c.Files().Cert, c.Files().CA} {
 		if path != "" && !slices.Contains(paths, path) {
 			paths = append(paths, path)
 		}
 	}
-	return slices.DeleteFunc(paths, func(path string) bool { return path == c.Etcd.Certificate && path != c.Certificate })
+	ofEtcd := func(path string) bool { return path == string(c.Etcd.Certificate) && path != string(c.Certificate) }
+	return slices.DeleteFunc(paths, ofEtcd)
 }

@@ -72,8 +72,8 @@ type Target struct {
 //	coordinator: [head1:7410, head2:7410]
 //	certs: /etc/fermata
 type machineConfig struct {
-	Coordinator []string `yaml:"coordinator" as:"hosts"`
-	Certs       string   `yaml:"certs" as:"path"`
+	Coordinator []string     `yaml:"coordinator" as:"hosts"`
+	Certs       setting.Path `yaml:"certs"`
 }
 
 // Resolve combines the sources. Flags override the environment, which overrides the
@@ -118,7 +118,7 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	case getenv(EnvCerts) == "" && getenv(EnvLab) != "":
 		files = client.Lab(getenv(EnvLab)).Files
 	default:
-		files = client.Site(first(getenv(EnvCerts), machine.Certs, dir)).Files
+		files = client.Site(first(getenv(EnvCerts), string(machine.Certs), dir)).Files
 	}
 	t.Files = identity.Files{Cert: first(o.Cert, files.Cert), Key: first(o.Key, files.Key), CA: first(o.CA, files.CA)}
 	return t, nil

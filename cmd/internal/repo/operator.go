@@ -57,14 +57,14 @@ func (f *repositoryFlags) open(ctx context.Context, o *operator) (*repository.Re
 	if err != nil {
 		return nil, err
 	}
-	r, err := openAt(ctx, where.Dir, f.keyOr(o, where.Key), f.compression, f.bases...)
+	r, err := openAt(ctx, string(where.Dir), f.keyOr(o, where.Key), f.compression, f.bases...)
 	return r, keyHint(err)
 }
 
 // keyOr returns the source of the repository's key. Flags override the environment, which
 // overrides otherwise, the key that is configured for the directory.
 func (f *repositoryFlags) keyOr(o *operator, otherwise config.Key) config.Key {
-	env := config.Key{File: o.Env.Getenv(envKeyFile), Command: o.Env.Getenv(envKeyCommand)}
+	env := config.Key{File: config.Path(o.Env.Getenv(envKeyFile)), Command: o.Env.Getenv(envKeyCommand)}
 	for _, k := range []config.Key{f.key, env} {
 		if k != (config.Key{}) {
 			return k
@@ -78,15 +78,16 @@ func (f *repositoryFlags) keyOr(o *operator, otherwise config.Key) config.Key {
 func (f *repositoryFlags) resolve(o *operator) (config.Repository, error) {
 	getenv := o.Env.Getenv
 	ofLab := func(dir string) (config.Repository, error) {
-		return config.Repository{Dir: lab.RepositoryDir(dir), Key: config.Key{File: lab.RepositoryKeyFile(dir)}}, nil
+		key := config.Key{File: config.Path(lab.RepositoryKeyFile(dir))}
+		return config.Repository{Dir: config.Path(lab.RepositoryDir(dir)), Key: key}, nil
 	}
 	switch {
 	case f.dir != "":
-		return config.Repository{Dir: f.dir}, nil
+		return config.Repository{Dir: config.Path(f.dir)}, nil
 	case o.Remote.Lab != "":
 		return ofLab(o.Remote.Lab)
 	case getenv(envRepository) != "":
-		return config.Repository{Dir: getenv(envRepository)}, nil
+		return config.Repository{Dir: config.Path(getenv(envRepository))}, nil
 	case getenv(remote.EnvLab) != "":
 		return ofLab(getenv(remote.EnvLab))
 	}
@@ -189,7 +190,7 @@ const (
 // key. what describes the key in the help. The two flags exclude each other.
 func addKeyFlags(c *cobra.Command, key *config.Key, prefix, what string) {
 	file, command := prefix+"key-file", prefix+"key-command"
-	c.Flags().StringVar(&key.File, file, "", "`file` with "+what)
+	c.Flags().StringVar((*string)(&key.File), file, "", "`file` with "+what)
 	c.Flags().StringVar(&key.Command, command, "", "`command` that prints "+what)
 	c.MarkFlagsMutuallyExclusive(file, command)
 }

@@ -70,9 +70,6 @@ func (r Reader) decodeStruct(v value, into reflect.Value) {
 	keys := slices.Sorted(maps.Keys(fields))
 	for _, e := range v.Entries() {
 		if f := fields[e.Key]; v.Knows(e, keys) {
-			if endsIn(e.Key, "_dir", "_file", "_paths") {
-				f.as = asPath
-			}
 			r.decode(value{e, f.as}, f.Value)
 		}
 	}

@@ -10,11 +10,8 @@ import (
 	"fermata/protocol/typed"
 )
 
-// Values of the tag as.
-const (
-	asPath  = "path"
-	asHosts = "hosts"
-)
+// asHosts is the value of the tag as for a list of addresses.
+const asHosts = "hosts"
 
 const (
 	maxHosts = 1024
@@ -34,7 +31,7 @@ func (r Reader) decodeScalar(v value, into reflect.Value) error {
 		into.SetBool(b)
 		return err
 	case into.Kind() == reflect.String:
-		s, err := r.text(v)
+		s, err := r.text(v, into.Type())
 		into.SetString(s)
 		return err
 	case into.Type() == reflect.TypeFor[time.Duration]():
@@ -70,7 +67,7 @@ func decodeNumber(v value, into reflect.Value) error {
 	return err
 }
 
-func (r Reader) text(v value) (string, error) {
+func (r Reader) text(v value, into reflect.Type) (string, error) {
 	s := v.Node.Value
 	switch {
 	case v.Node.Style == 0 && strings.IndexAny(s, "“”„‘’«") == 0:
@@ -78,7 +75,7 @@ func (r Reader) text(v value) (string, error) {
 	case v.as == asHosts && strings.HasPrefix(s, "unix:"):
 		path, err := r.path(strings.TrimPrefix(s, "unix:"))
 		return "unix:" + path, err
-	case v.as != asPath:
+	case into != reflect.TypeFor[Path]():
 		return s, nil
 	}
 	return r.path(s)

@@ -4,8 +4,7 @@
 //
 //	bool, integers, time.Duration   what typed.Bool, typed.Int and typed.Duration read
 //	keys that end in mib, mib_per_s a size or a rate, as a number of MiB
-//	as:"path", or keys that end in  a path; see Reader.Getenv
-//	_dir, _file or _paths
+//	Path                            a path; see Reader.Getenv
 //	as:"hosts"                      a list of addresses, which may have ranges such as head[1-2]:7410
 //
 // A list of one element needs no brackets. A key without a value is like a missing key.
@@ -27,6 +26,9 @@ const (
 	maxProblems = 20
 	maxItems    = 1 << 16 // of a list, which ranges can multiply
 )
+
+// Path is a setting that names a file or a directory.
+type Path string
 
 // Reader reads configuration files.
 type Reader struct {

@@ -40,7 +40,7 @@ qemu:
 `)
 	want := config.Agent{
 		Name: "007", StateDir: "/s", MemoryMiB: 65536, AgentMiB: 4000, Plaintext: true, DrainBudget: 2 * time.Second,
-		Coordinators: []string{"head1:7410", "head2:7410", "[::1]:7410"}, AllowedPaths: []string{},
+		Coordinators: []string{"head1:7410", "head2:7410", "[::1]:7410"}, AllowedPaths: []config.Path{},
 		JobBridges: []string{"lan"}, Bridges: map[string]string{"lan": "br0"},
 	}
 	want.Storage.MiBPerS, want.Storage.Direct = 1024, new(true)
@@ -72,6 +72,7 @@ func TestRead_NamesLineKeyAndValidForm(t *testing.T) {
 		"state-dir: /s":              `unknown key "state-dir" (did you mean state_dir?)`,
 		"state_dir: ~/state":         `state_dir: "~/state" has "~", which is not expanded`,
 		"repository: /a/$USER/repo":  `repository: "/a/$USER/repo" has "$USER"`,
+		"tier: {dir: /l/$HOSTNAME}":  `tier.dir: "/l/$HOSTNAME" has "$HOSTNAME"`,
 		"allowed_paths: [/a, $HOME]": `allowed_paths[1]: "$HOME"`,
 		"allowed_paths: /a, /b":      "allowed_paths: want a list",
 		"memory_dir: “/dev/shm”":     "typographic",

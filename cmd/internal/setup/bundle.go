@@ -306,9 +306,9 @@ func (c *cargo) read(path string) settings {
 }
 
 // carry adds the file at path to the bundle under the given name, and makes a setting name it.
-func (c *cargo) carry(s settings, key, path, name string) {
+func (c *cargo) carry(s settings, key string, path config.Path, name string) {
 	if path != "" {
-		data, err := os.ReadFile(path)
+		data, err := os.ReadFile(string(path))
 		c.add(file{name, data}, err)
 		s.set(key, filepath.Join(remote.ConfigDir, name), "")
 	}

@@ -111,13 +111,13 @@ func (h head) create(ctx context.Context) (_ result, err error) {
 
 func (h head) result(warnings []string) result {
 	r := result{
-		Name: h.name, Address: h.address, Repository: h.repository.Dir, Dir: h.dir,
+		Name: h.name, Address: h.address, Repository: string(h.repository.Dir), Dir: h.dir,
 		Files: slices.Clone(headFiles), Warnings: warnings, Next: startCommands(h.dir, "coordinator", "agent"),
 	}
 	if h.encrypt {
 		r.Files = append(r.Files, repositoryKey)
 		r.Warnings = append(r.Warnings,
-			"without "+h.repository.Key.File+", all checkpoints are lost; keep a copy on another machine")
+			"without "+string(h.repository.Key.File)+", all checkpoints are lost; keep a copy on another machine")
 	}
 	nodes, bundle := "fermata node list", "fermata init bundle"
 	if h.dir != remote.ConfigDir {
@@ -141,7 +141,8 @@ func (h *head) complete(ctx context.Context) (warnings []string, err error) {
 		return nil, app.Usagef("--dir and --repository must not be empty")
 	}
 	for _, path := range []*string{
-		&h.dir, &h.repository.Dir, &h.repository.Key.File, &h.etcd.ca, &h.etcd.cert, &h.etcd.key, &h.etcd.passwordFile,
+		&h.dir, (*string)(&h.repository.Dir), (*string)(&h.repository.Key.File),
+		&h.etcd.ca, &h.etcd.cert, &h.etcd.key, &h.etcd.passwordFile,
 	} {
 		if *path != "" {
 			if *path, err = typed.Abs(*path); err != nil {
@@ -153,7 +154,7 @@ func (h *head) complete(ctx context.Context) (warnings []string, err error) {
 		if h.repository.Key != (config.Key{}) {
 			return nil, app.Usagef("--encrypt creates a key; do not combine it with --key-file or --key-command")
 		}
-		h.repository.Key.File = filepath.Join(h.dir, repositoryKey)
+		h.repository.Key.File = config.Path(filepath.Join(h.dir, repositoryKey))
 	}
 	if h.name == "" {
 		if h.name, err = h.network.hostname(); err != nil {
@@ -203,8 +204,8 @@ func (h *head) checkEtcd() (err error) {
 		}
 	}
 	var f config.Coordinator
-	f.Etcd.Endpoints, f.Etcd.Username, f.Etcd.PasswordFile = e.endpoints, e.user, e.passwordFile
-	f.Etcd.CA, f.Etcd.Certificate, f.Etcd.Key = e.ca, e.cert, e.key
+	f.Etcd.Endpoints, f.Etcd.Username, f.Etcd.PasswordFile = e.endpoints, e.user, config.Path(e.passwordFile)
+	f.Etcd.CA, f.Etcd.Certificate, f.Etcd.Key = config.Path(e.ca), config.Path(e.cert), config.Path(e.key)
 	return daemon.ValidateEtcd(f)
 }
 
@@ -238,8 +239,8 @@ func (h head) configuration() ([]file, error) {
 }
 
 func (h head) setRepository(s settings) {
-	s.set("repository", h.repository.Dir, "at the same path on all nodes")
-	s.set("repository_key_file", h.repository.Key.File, "")
+	s.set("repository", string(h.repository.Dir), "at the same path on all nodes")
+	s.set("repository_key_file", string(h.repository.Key.File), "")
 	s.set("repository_key_command", h.repository.Key.Command, "")
 }
 
@@ -330,13 +331,13 @@ func (h head) discardPlan() error {
 
 // lacksKey reports whether the key of the repository is still to be created.
 func (h head) lacksKey() bool {
-	_, err := os.Lstat(h.repository.Key.File)
+	_, err := os.Lstat(string(h.repository.Key.File))
 	return h.encrypt && errors.Is(err, fs.ErrNotExist)
 }
 
 // checkRepository checks that the repository can be created, or that it exists and can be used.
 func (h head) checkRepository(ctx context.Context) (exists bool, err error) {
-	cfg := repository.Config{Dir: h.repository.Dir}
+	cfg := repository.Config{Dir: string(h.repository.Dir)}
 	if !h.lacksKey() {
 		if cfg.Key, err = h.repository.Key.Load(ctx); err != nil {
 			return false, err
@@ -382,5 +383,5 @@ func (h head) createRepository(ctx context.Context, d *directory) error {
 	if err != nil {
 		return err
 	}
-	return repo.Create(ctx, repository.Config{Dir: h.repository.Dir, Key: key})
+	return repo.Create(ctx, repository.Config{Dir: string(h.repository.Dir), Key: key})
 }

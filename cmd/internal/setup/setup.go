@@ -60,12 +60,13 @@ For each further node, use "fermata init bundle" and "fermata init join".`,
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&h.repository.Dir, "repository", "", "repository `directory`, on a shared file system")
+	f.StringVar((*string)(&h.repository.Dir), "repository", "",
+		"repository `directory`, on a shared file system")
 	f.StringVar(&h.address, "address", "", "`host` at which others reach this machine")
 	f.StringVar(&h.name, "name", "", "node `name` (default: short host name)")
 	addDirFlag(c, &h.dir)
 	f.BoolVar(&h.encrypt, "encrypt", false, "encrypt with a new key, repository.key")
-	f.StringVar(&h.repository.Key.File, "key-file", "", "encrypt with the key in this `file`")
+	f.StringVar((*string)(&h.repository.Key.File), "key-file", "", "encrypt with the key in this `file`")
 	f.StringVar(&h.repository.Key.Command, "key-command", "", "encrypt with the key that `command` prints")
 	f.StringSliceVar(&h.etcd.endpoints, "etcd", nil, "`endpoints` of an external etcd")
 	f.StringVar(&h.etcd.ca, "etcd-ca", "", "`file` with the authority of etcd")

@@ -42,7 +42,7 @@ func newHead(t *testing.T) head {
 	t.Helper()
 	top := t.TempDir()
 	h := head{dir: filepath.Join(top, "etc"), network: madeUp("192.0.2.1", true)}
-	h.repository.Dir = filepath.Join(top, "repo")
+	h.repository.Dir = config.Path(filepath.Join(top, "repo"))
 	return h
 }
 
@@ -87,7 +87,7 @@ func contents(t *testing.T, dir string) map[string]string {
 func agentIn(t *testing.T, dir string) (a config.Agent) {
 	t.Helper()
 	check(t, config.Read(filepath.Join(dir, agentYAML), &a))
-	id := must(identity.Load(a.Certificate, a.Key, a.CA))(t)
+	id := must(identity.Load(string(a.Certificate), string(a.Key), string(a.CA)))(t)
 	if want := (identity.Peer{Role: identity.RoleAgent, Name: a.Name}); id.Peer() != want {
 		t.Errorf("certificate of %s, want %s", id.Peer(), want)
 	}
@@ -147,7 +147,8 @@ func TestInit_KeepsKeysPrivateAndTheRestReadable(t *testing.T) {
 		}
 	}
 	key := must(agentIn(t, h.dir).Repository.Key.Load(t.Context()))(t)
-	if must(repository.Open(t.Context(), repository.Config{Dir: h.repository.Dir, Key: key}))(t).KeyID() == "" {
+	cfg := repository.Config{Dir: string(h.repository.Dir), Key: key}
+	if must(repository.Open(t.Context(), cfg))(t).KeyID() == "" {
 		t.Error("the repository is not encrypted")
 	}
 }
@@ -181,7 +182,7 @@ func TestInit_ChecksBeforeItWrites(t *testing.T) {
 		"--name":               {func(h *head) { h.name = "a/b" }, fault.Invalid},
 		"need an external":     {func(h *head) { h.standbys = []string{"head2"} }, fault.Invalid},
 		"the port is missing":  {func(h *head) { h.etcd.endpoints = []string{"https://etcd1"} }, fault.Invalid},
-		"no such file or dire": {func(h *head) { h.repository.Key.File = h.dir + ".key" }, fault.Invalid},
+		"no such file or dire": {func(h *head) { h.repository.Key.File = config.Path(h.dir + ".key") }, fault.Invalid},
 	} {
 		h := newHead(t)
 		c.change(&h)
@@ -203,7 +204,7 @@ func TestInit_ReplacesNothing(t *testing.T) {
 		t.Error(diff)
 	}
 
-	r := must(repository.Open(t.Context(), repository.Config{Dir: h.repository.Dir}))(t)
+	r := must(repository.Open(t.Context(), repository.Config{Dir: string(h.repository.Dir)}))(t)
 	check(t, r.Own(t.Context(), strings.Repeat("ab", 32), "first"))
 	h.dir += "2"
 	_, err = h.create(t.Context())
@@ -350,11 +351,11 @@ func TestBundle_ForAStandbyCoordinator(t *testing.T) {
 
 	var c config.Coordinator
 	check(t, config.Read(filepath.Join(j.dir, coordinatorYAML), &c))
-	id := must(identity.Load(c.Certificate, c.Key, c.CA))(t)
+	id := must(identity.Load(string(c.Certificate), string(c.Key), string(c.CA)))(t)
 	if id.Peer().String() != "coordinator head2" || c.Advertise != "head2:7410" {
 		t.Errorf("%s at %s", id.Peer(), c.Advertise)
 	}
-	if filepath.Dir(c.Etcd.PasswordFile) != j.dir || string(must(os.ReadFile(c.Etcd.PasswordFile))(t)) != "secret\n" {
+	if at := string(c.Etcd.PasswordFile); filepath.Dir(at) != j.dir || string(must(os.ReadFile(at))(t)) != "secret\n" {
 		t.Errorf("password in %s", c.Etcd.PasswordFile)
 	}
 	for _, dir := range []string{h.dir, j.dir} {
