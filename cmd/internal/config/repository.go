@@ -10,14 +10,14 @@ import (
 // Key says where the key of an encrypted repository is. The zero value stands for a
 // repository without encryption.
 type Key struct {
-	File    Path   `yaml:"repository_key_file"`
-	Command string `yaml:"repository_key_command"` // prints the key
+	File    Path   `yaml:"repository_key_file" scope:"site"`
+	Command string `yaml:"repository_key_command" scope:"site"` // prints the key
 }
 
 // Repository holds the settings that say where the repository and its key are. They are the
 // same in the configuration files of all daemons.
 type Repository struct {
-	Dir Path `yaml:"repository"`
+	Dir Path `yaml:"repository" scope:"site"`
 	Key Key  `yaml:",inline"`
 }
 

@@ -3,6 +3,7 @@ package setup
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,8 +41,10 @@ agent.yaml, operator.yaml and, if the repository has one, its key file. Run the
 command on the head node, as root. The bundle never contains the authority's
 key, but whoever has it can act as that node. Remove it after use.
 
-The node's agent.yaml is a copy of this machine's, with the node's name and
-address, and without the limits for memory. So change shared settings first.
+The node's agent.yaml is a copy of this machine's, so change shared settings
+first. It has the node's name and address, also in metrics.listen, web.listen
+and forward_address. It lacks what describes only this machine: the limits for
+memory, tier.failure_group, and a forward_address that cannot be translated.
 
 With --standby, the machine also becomes a standby coordinator. Its bundle has
 coordinator.yaml, certificates for a coordinator and an operator, and the
@@ -128,9 +131,14 @@ func (b bundler) create(ctx context.Context, names []string) (bundles, error) {
 		if err := ctx.Err(); err != nil {
 			return d, err
 		}
-		files, err := b.files(node)
+		files, notes, err := b.files(node)
 		if err != nil {
 			return d, err
+		}
+		for _, note := range notes {
+			if !slices.Contains(d.Warnings, note) {
+				d.Warnings = append(d.Warnings, note)
+			}
 		}
 		data, err := pack(files)
 		if err != nil {
@@ -194,7 +202,7 @@ func (b bundler) check(node *bundle) (err error) {
 		host, _, err := net.SplitHostPort(coordinator)
 		return err == nil && isLoopback(host) == isLoopback(node.Address)
 	}
-	if !slices.ContainsFunc(b.head.Coordinators, reaches) {
+	if !slices.ContainsFunc(transfer{node: node.Address}.coordinators(b.head.Coordinators), reaches) {
 		return fault.WithHint(
 			app.Usagef("node %s at %s and the coordinators %v cannot reach each other, because one side is on loopback",
 				node.Name, node.Address, b.head.Coordinators),
@@ -219,40 +227,43 @@ func (b bundler) warnings(ctx context.Context, node bundle) (warnings []string) 
 	return warnings
 }
 
-// files returns the content of a node's bundle. Its paths refer to the default configuration directory.
-func (b bundler) files(node bundle) (_ []file, err error) {
+// files returns the content of a node's bundle, and notes on the settings that it does not share with the head node.
+// Its paths refer to the default configuration directory.
+func (b bundler) files(node bundle) (_ []file, notes []string, err error) {
 	files, err := readFiles(b.dir, identity.CACertFile)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	c := cargo{files: files}
-	coordinators, roles := slices.Clone(b.head.Coordinators), []identity.Role{identity.RoleAgent}
-	agent := c.read(filepath.Join(b.dir, agentYAML))
+	c := cargo{files: files, way: transfer{node: node.Address}}
+	c.way.head, _, _ = net.SplitHostPort(cmp.Or(b.head.Advertise, b.head.Listen)) // the agent reports a malformed one
+	coordinators, roles := c.way.coordinators(b.head.Coordinators), []identity.Role{identity.RoleAgent}
+	agent := c.read(filepath.Join(b.dir, agentYAML), config.PerMachine[config.Agent]())
 	agent.setNode(node.Name, node.Address)
 	agent.setCertificate(remote.ConfigDir, identity.RoleAgent)
-	agent.remove("memory_mib", "agent_mib", "capture_mib")
 	c.carry(agent, "repository_key_file", b.head.Repository.Key.File, repositoryKey)
 	if b.standby {
 		if at := net.JoinHostPort(node.Address, coordinatorPort); !slices.Contains(coordinators, at) {
 			coordinators = append(coordinators, at)
-			agent.put("coordinators", list(coordinators...), "")
 		}
 		roles = append(roles, identity.RoleCoordinator, identity.RoleOperator)
 		b.addCoordinator(&c, node)
 	}
+	if !slices.Equal(coordinators, b.head.Coordinators) {
+		agent.put("coordinators", list(coordinators...), "")
+	}
 	c.add(agent.file(agentYAML))
 	c.add(operatorFile(remote.ConfigDir, coordinators))
 	if c.err != nil {
-		return nil, c.err
+		return nil, nil, c.err
 	}
 
 	scratch, err := os.MkdirTemp(filepath.Dir(identity.CAKeyPath(b.dir)), ".bundle.")
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
 	pairs, err := issue(b.dir, scratch, node.Name, roles...)
-	return append(pairs, c.files...), err
+	return append(pairs, c.files...), c.notes, err
 }
 
 func (b bundler) addCoordinator(c *cargo, node bundle) {
@@ -265,7 +276,7 @@ func (b bundler) addCoordinator(c *cargo, node bundle) {
 	if c.err = errors.Join(c.err, err); c.err != nil {
 		return
 	}
-	s := c.read(path)
+	s := c.read(path, config.PerMachine[config.Coordinator]())
 	etcd := settings{s.get("etcd")}
 	s.setCoordinator(node.Address)
 	s.setCertificate(remote.ConfigDir, identity.RoleCoordinator)
@@ -277,9 +288,11 @@ func (b bundler) addCoordinator(c *cargo, node bundle) {
 	c.add(s.file(coordinatorYAML))
 }
 
-// cargo collects the files of a bundle, and the first error.
+// cargo collects the files of a bundle, the notes on its settings, and the first error.
 type cargo struct {
+	way   transfer
 	files []file
+	notes []string
 	err   error
 }
 
@@ -292,12 +305,13 @@ func (c *cargo) add(f file, err error) {
 	}
 }
 
-// read returns the settings in a configuration file of the head node.
-func (c *cargo) read(path string) settings {
+// read returns the settings in a configuration file of the head node, with those in perMachine adapted or removed.
+func (c *cargo) read(path string, perMachine []string) settings {
 	data, err := os.ReadFile(path)
 	if err == nil {
 		var s settings
 		if s, err = parseSettings(file{path, data}); err == nil {
+			c.notes = append(c.notes, c.way.adapt(s, filepath.Base(path), perMachine)...)
 			return s
 		}
 	}

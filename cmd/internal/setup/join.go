@@ -174,9 +174,10 @@ func (j joiner) join(files []file) (_ result, err error) {
 	if err != nil {
 		return result{}, err
 	}
+	agent.move(remote.ConfigDir, j.dir)
 	r := result{Name: agent.get("name").Value, Repository: agent.get("repository").Value, Dir: j.dir, Next: []string{}}
 	r.Address, _, _ = net.SplitHostPort(agent.get("advertise").Value) // the agent reports a malformed one
-	r.Warnings = j.warnings(r)
+	r.Warnings = j.warnings(r, agent)
 	r.Files = namesOf(files)
 	if j.renew {
 		files, err = j.renewed(files)
@@ -198,7 +199,7 @@ func (j joiner) join(files []file) (_ result, err error) {
 	return r, errors.Join(d.write(files, j.renew), d.Close())
 }
 
-func (j joiner) warnings(r result) []string {
+func (j joiner) warnings(r result, agent settings) []string {
 	warnings := []string{}
 	if j.renew {
 		return warnings
@@ -209,6 +210,11 @@ func (j joiner) warnings(r result) []string {
 	}
 	if _, err := os.Stat(r.Repository); err != nil {
 		warnings = append(warnings, fmt.Sprintf("this machine lacks the repository %s; mount it", r.Repository))
+	}
+	if ca := (settings{agent.get("traces")}).get("ca").Value; ca != "" {
+		if _, err := os.Stat(ca); err != nil {
+			warnings = append(warnings, fmt.Sprintf("this machine lacks %s of traces.ca; copy it here", ca))
+		}
 	}
 	return warnings
 }

@@ -52,6 +52,14 @@ func (s settings) get(key string) *yaml.Node {
 	return &yaml.Node{}
 }
 
+// parentOf returns the mapping that holds a key such as tier.dir, and the last part of the key.
+func (s settings) parentOf(key string) (parent settings, last string) {
+	if first, rest, nested := strings.Cut(key, "."); nested {
+		return settings{s.get(first)}.parentOf(rest)
+	}
+	return s, key
+}
+
 // put sets a key. Without a comment, it keeps the one that the key has.
 func (s settings) put(key string, value *yaml.Node, comment string) {
 	value.LineComment = comment
