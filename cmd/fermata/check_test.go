@@ -69,12 +69,16 @@ func namesBelow(t *testing.T, dir string) (names []string) {
 
 func TestCheck_PassesWhatInitMadeAndChangesNothing(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU)
-	head, _ := initHead(t)
+	head, subnet := initHead(t)
 	head.confine(t, "coordinator.yaml", "agent.yaml")
+	head.edit(t, "coordinator.yaml", "etcd:", "web: {listen: '"+subnet+"1:7480'}\netcd:")
 	before := namesBelow(t, filepath.Dir(string(head)))
 	for _, daemon := range []string{"coordinator", "agent"} {
 		checks, _ := head.check(t, daemon)
 		wantFailures(t, checks, nil)
+		if c := checks["web"]; daemon == "coordinator" && c.Found != "https://"+subnet+"1:7480/" {
+			t.Errorf("%+v", c)
+		}
 	}
 	if after := namesBelow(t, filepath.Dir(string(head))); !slices.Equal(before, after) {
 		t.Errorf("files before: %q, after: %q", before, after)

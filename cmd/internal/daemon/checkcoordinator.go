@@ -45,7 +45,8 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	c.coordinatorAddresses(ctx, f)
 	c.monitoring(ctx, identity.RoleCoordinator, f.Metrics, f.Traces, f.Plaintext)
 	if f.Web.Listen != "" {
-		c.add("web", f.Web.Listen, listenable(ctx, f.Web.Listen, "coordinator"))
+		url, err := pageURL(ctx, f, cfg.Identity)
+		c.add("web", url, cmp.Or(listenable(ctx, f.Web.Listen, "coordinator"), err))
 	}
 	if etcdErr != nil {
 		c.add("etcd", "", etcdErr)

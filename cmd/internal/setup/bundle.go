@@ -48,7 +48,8 @@ memory, tier.failure_group, and a forward_address that cannot be translated.
 
 With --standby, the machine also becomes a standby coordinator. Its bundle has
 coordinator.yaml, certificates for a coordinator and an operator, and the
-credentials for etcd. This needs an external etcd.
+credentials for etcd. This needs an external etcd. The coordinator's certificate
+names NAME, its address and loopback for web.listen; --host adds to these.
 
 To renew the certificates of a node, write a new bundle for it, and give that to
 "fermata init join --renew".`,
@@ -69,6 +70,7 @@ To renew the certificates of a node, write a new bundle for it, and give that to
 	c.Flags().StringVar(&b.address, "address", "", "the node's `host` for others (default NAME)")
 	c.Flags().StringVar(&b.out, "out", "", "file to write, or an existing directory (`path`)")
 	c.Flags().BoolVar(&b.standby, "standby", false, "add the files of a standby coordinator")
+	c.Flags().StringSliceVar(&b.hosts, "host", nil, "further `hosts` for a standby's web page")
 	addDirFlag(c, &b.dir)
 	verb.Format(c, &format)
 	return c
@@ -107,6 +109,7 @@ const maxBundles = 10000
 type bundler struct {
 	dir, address, out string
 	standby           bool
+	hosts             []string
 
 	network network
 	head    config.Agent
@@ -131,7 +134,7 @@ func (b bundler) create(ctx context.Context, names []string) (bundles, error) {
 		if err := ctx.Err(); err != nil {
 			return d, err
 		}
-		files, notes, err := b.files(node)
+		files, notes, err := b.files(ctx, node)
 		if err != nil {
 			return d, err
 		}
@@ -160,9 +163,14 @@ func (b bundler) plan(ctx context.Context, names []string) (bundles, error) {
 	if err != nil {
 		return d, app.Usage(err)
 	}
+	if err := checkHosts(b.hosts); err != nil {
+		return d, err
+	}
 	info, err := os.Stat(b.out)
 	intoDir := b.out == "" || err == nil && info.IsDir()
 	switch {
+	case len(b.hosts) > 0 && !b.standby:
+		return d, app.Usagef("--host needs --standby, because only a coordinator has a web page")
 	case len(names) > 1 && b.address != "":
 		return d, app.Usagef("--address is for one node; run the command once for each node")
 	case len(names) > 1 && !intoDir:
@@ -229,7 +237,7 @@ func (b bundler) warnings(ctx context.Context, node bundle) (warnings []string) 
 
 // files returns the content of a node's bundle, and notes on the settings that it does not share with the head node.
 // Its paths refer to the default configuration directory.
-func (b bundler) files(node bundle) (_ []file, notes []string, err error) {
+func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []string, err error) {
 	files, err := readFiles(b.dir, identity.CACertFile)
 	if err != nil {
 		return nil, nil, err
@@ -241,7 +249,9 @@ func (b bundler) files(node bundle) (_ []file, notes []string, err error) {
 	agent.setNode(node.Name, node.Address)
 	agent.setCertificate(remote.ConfigDir, identity.RoleAgent)
 	c.carry(agent, "repository_key_file", b.head.Repository.Key.File, repositoryKey)
+	var hosts []string
 	if b.standby {
+		hosts = b.network.webHosts(ctx, node.Address, append([]string{node.Name}, b.hosts...)...)
 		if at := net.JoinHostPort(node.Address, coordinatorPort); !slices.Contains(coordinators, at) {
 			coordinators = append(coordinators, at)
 		}
@@ -262,7 +272,7 @@ func (b bundler) files(node bundle) (_ []file, notes []string, err error) {
 		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	pairs, err := issue(b.dir, scratch, node.Name, roles...)
+	pairs, err := issue(b.dir, scratch, node.Name, hosts, roles...)
 	return append(pairs, c.files...), c.notes, err
 }
 

@@ -155,10 +155,13 @@ func writeFile(path string, data []byte, mode fs.FileMode, gid int, replace bool
 }
 
 // issue returns a new key and certificate for each role, signed by the authority in caDir. It uses the private
-// directory scratch.
-func issue(caDir, scratch, name string, roles ...identity.Role) (files []file, err error) {
+// directory scratch. Only a coordinator's certificate gets the hosts.
+func issue(caDir, scratch, name string, hosts []string, roles ...identity.Role) (files []file, err error) {
 	for _, role := range roles {
 		request := identity.Request{Role: role, Name: name, Replace: true}
+		if role == identity.RoleCoordinator {
+			request.Hosts = hosts
+		}
 		if _, err := identity.Issue(caDir, request, filepath.Join(scratch, string(role))); err != nil {
 			return nil, err
 		}

@@ -33,6 +33,7 @@ type head struct {
 	encrypt            bool
 	etcd               etcd
 	standbys           []string
+	hosts              []string // further ones for the web page
 
 	network network
 	group   string
@@ -58,7 +59,7 @@ const (
 // daemon can start before its certificate is there.
 var headFiles = []string{
 	authorityKey, identity.CACertFile,
-	"coordinator.key", "coordinator.crt", "agent.key", "agent.crt", operatorKey, "operator.crt",
+	"coordinator.key", coordinatorCert, "agent.key", "agent.crt", operatorKey, "operator.crt",
 	coordinatorYAML, agentYAML, operatorYAML,
 }
 
@@ -96,7 +97,7 @@ func (h head) create(ctx context.Context) (_ result, err error) {
 		}
 	}
 	if files == nil {
-		if files, err = h.plan(configuration); err != nil {
+		if files, err = h.plan(ctx, configuration); err != nil {
 			return result{}, err
 		}
 	}
@@ -164,6 +165,9 @@ func (h *head) complete(ctx context.Context) (warnings []string, err error) {
 	}
 	if err := (identity.Peer{Role: identity.RoleAgent, Name: h.name}).Validate(); err != nil {
 		return nil, fault.WithHint(app.Usage(err), "choose another with --name")
+	}
+	if err := checkHosts(h.hosts); err != nil {
+		return nil, err
 	}
 	if err := h.checkEtcd(); err != nil {
 		return nil, err
@@ -289,17 +293,16 @@ func (h head) unfinished(configuration []file) ([]file, error) {
 	if len(different) > 0 {
 		return nil, errTaken(h.dir, different, hint)
 	}
-	for _, f := range configuration {
-		if !slices.Equal(f.data, contentOf(planned, f.name)) {
-			return nil, errTaken(h.dir, taken,
-				"an interrupted run with other arguments has left them; repeat that run, or remove them")
-		}
+	differs := func(f file) bool { return !slices.Equal(f.data, contentOf(planned, f.name)) }
+	if slices.ContainsFunc(configuration, differs) || len(lacking(contentOf(planned, coordinatorCert), h.hosts)) > 0 {
+		return nil, errTaken(h.dir, taken,
+			"an interrupted run with other arguments has left them; repeat that run, or remove them")
 	}
 	return append([]file{}, missing...), nil
 }
 
 // plan creates the authority and the certificates, and stores all files in planDir.
-func (h head) plan(configuration []file) ([]file, error) {
+func (h head) plan(ctx context.Context, configuration []file) ([]file, error) {
 	if err := h.discardPlan(); err != nil {
 		return nil, err
 	}
@@ -307,7 +310,9 @@ func (h head) plan(configuration []file) ([]file, error) {
 	if err := identity.CreateCA(draft, 0); err != nil {
 		return nil, err
 	}
-	_, err := issue(draft, draft, h.name, identity.RoleCoordinator, identity.RoleAgent, identity.RoleOperator)
+	own, _ := h.network.hostname() // the other names suffice
+	hosts := h.network.webHosts(ctx, h.address, append([]string{h.name, own}, h.hosts...)...)
+	_, err := issue(draft, draft, h.name, hosts, identity.RoleCoordinator, identity.RoleAgent, identity.RoleOperator)
 	if err != nil {
 		return nil, err
 	}

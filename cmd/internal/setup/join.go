@@ -15,6 +15,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -38,7 +39,8 @@ bundle" has written for it into /etc/fermata. Run the command as root. If BUNDLE
 is -, it reads standard input. It replaces no file, and you can repeat it.
 
 With --renew, it replaces only the certificates and their keys, and keeps the
-configuration. The daemons use the new certificates without a restart.`,
+configuration. The daemons use the new certificates without a restart. If a
+standby's new certificate lacks a host of the old one, the command warns.`,
 		Example: `  fermata init join node2.tar
   ssh root@node2 fermata init join - < node2.tar
   fermata init join --renew node2.tar`,
@@ -64,7 +66,7 @@ configuration. The daemons use the new certificates without a restart.`,
 // The names that a bundle may contain, in the order of writing.
 var (
 	certificateFiles = []string{
-		identity.CACertFile, "agent.key", "agent.crt", "coordinator.key", "coordinator.crt", operatorKey, "operator.crt",
+		identity.CACertFile, "agent.key", "agent.crt", "coordinator.key", coordinatorCert, operatorKey, "operator.crt",
 	}
 	bundleFiles = append(slices.Clip(certificateFiles),
 		repositoryKey, "etcd-ca.crt", "etcd-client.key", "etcd-client.crt", "etcd.password",
@@ -177,12 +179,13 @@ func (j joiner) join(files []file) (_ result, err error) {
 	agent.move(remote.ConfigDir, j.dir)
 	r := result{Name: agent.get("name").Value, Repository: agent.get("repository").Value, Dir: j.dir, Next: []string{}}
 	r.Address, _, _ = net.SplitHostPort(agent.get("advertise").Value) // the agent reports a malformed one
-	r.Warnings = j.warnings(r, agent)
 	r.Files = namesOf(files)
 	if j.renew {
+		r.Warnings = j.lostHosts(files)
 		files, err = j.renewed(files)
 		r.Files = namesOf(files)
 	} else {
+		r.Warnings = j.warnings(r, agent)
 		r.Next = startCommands(j.dir, "agent")
 		if contentOf(files, coordinatorYAML) != nil {
 			r.Next = startCommands(j.dir, "coordinator", "agent")
@@ -201,9 +204,6 @@ func (j joiner) join(files []file) (_ result, err error) {
 
 func (j joiner) warnings(r result, agent settings) []string {
 	warnings := []string{}
-	if j.renew {
-		return warnings
-	}
 	if ip, err := netip.ParseAddr(r.Address); err == nil && !j.network.isLocal(ip) {
 		warnings = append(warnings, fmt.Sprintf(
 			"the bundle is for %s at %s, but this machine does not have that address", r.Name, r.Address))
@@ -217,6 +217,18 @@ func (j joiner) warnings(r result, agent settings) []string {
 		}
 	}
 	return warnings
+}
+
+// lostHosts warns if the coordinator's certificate in a bundle lacks hosts of the one that it replaces.
+func (j joiner) lostHosts(files []file) []string {
+	old, _ := os.ReadFile(filepath.Join(j.dir, coordinatorCert)) // most nodes have none
+	next := contentOf(files, coordinatorCert)
+	lost := strings.Join(lacking(next, hostsIn(old)), ",")
+	if next == nil || lost == "" {
+		return []string{}
+	}
+	return []string{fmt.Sprintf(
+		"web.listen no longer serves %s; if it should, renew from a bundle made with --standby --host %[1]s", lost)}
 }
 
 // missing returns the files that the directory does not have yet, with their paths adapted to it.

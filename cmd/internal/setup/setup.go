@@ -41,6 +41,10 @@ The default address is the machine's host name if that resolves to one of its
 addresses other than loopback, or else the address of its default route. With
 a name, the daemons listen on all addresses; with an IP address, only on that.
 
+The coordinator's certificate names the machine, its address and loopback.
+With web.listen, browsers can use these hosts, and those that you add with
+--host.
+
 The coordinator has an embedded etcd unless you give --etcd. With --etcd, you
 can also name standby coordinators, and create their bundles afterwards.
 
@@ -64,6 +68,7 @@ For each further node, use "fermata init bundle" and "fermata init join".`,
 		"repository `directory`, on a shared file system")
 	f.StringVar(&h.address, "address", "", "`host` at which others reach this machine")
 	f.StringVar(&h.name, "name", "", "node `name` (default: short host name)")
+	f.StringSliceVar(&h.hosts, "host", nil, "further `hosts` for the web page")
 	addDirFlag(c, &h.dir)
 	f.BoolVar(&h.encrypt, "encrypt", false, "encrypt with a new key, repository.key")
 	f.StringVar((*string)(&h.repository.Key.File), "key-file", "", "encrypt with the key in this `file`")

@@ -180,6 +180,7 @@ func TestInit_ChecksBeforeItWrites(t *testing.T) {
 		"does not have that":   {func(h *head) { h.address = "192.0.2.7" }, fault.Invalid},
 		"cannot resolve":       {func(h *head) { h.address = "haed" }, fault.Invalid},
 		"--name":               {func(h *head) { h.name = "a/b" }, fault.Invalid},
+		"reserved for roles":   {func(h *head) { h.hosts = []string{"agent.fermata"} }, fault.Invalid},
 		"need an external":     {func(h *head) { h.standbys = []string{"head2"} }, fault.Invalid},
 		"the port is missing":  {func(h *head) { h.etcd.endpoints = []string{"https://etcd1"} }, fault.Invalid},
 		"no such file or dire": {func(h *head) { h.repository.Key.File = config.Path(h.dir + ".key") }, fault.Invalid},
@@ -226,7 +227,7 @@ func TestInit_CompletesARunThatWasKilledAtAnyFile(t *testing.T) {
 		if written <= 1 {
 			check(t, killed.createRepository(t.Context(), d))
 		}
-		files := must(killed.plan(must(killed.configuration())(t)))(t)
+		files := must(killed.plan(t.Context(), must(killed.configuration())(t)))(t)
 		check(t, d.write(files[:written], false))
 		_, err := h.create(t.Context())
 		wantError(t, err, fault.Busy, "another fermata init")
@@ -235,6 +236,9 @@ func TestInit_CompletesARunThatWasKilledAtAnyFile(t *testing.T) {
 		if other := h; written > 0 {
 			other.name = "other"
 			_, err := other.create(t.Context())
+			wantError(t, err, fault.Exists, "other arguments")
+			other.name, other.hosts = h.name, []string{"page.example.org"}
+			_, err = other.create(t.Context())
 			wantError(t, err, fault.Exists, "other arguments")
 		}
 		must(h.create(t.Context()))(t)
