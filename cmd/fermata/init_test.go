@@ -108,8 +108,9 @@ func TestInit_MakesAnInstallationThatRuns(t *testing.T) {
 	}
 	head.confine(t, "coordinator.yaml", "agent.yaml")
 	node.confine(t, "agent.yaml")
-	head.edit(t, "coordinator.yaml", "listen: [", "listen: [unix:"+head.file("run/new/c.sock")+", ")
-	head.start(t, "coordinator", "")
+	head.edit(t, "coordinator.yaml", "listen: [", "listen: [unix:"+head.file("run/new/c.sock")+", ",
+		"etcd:", "fence: {command: [/no/fence]}\netcd:")
+	head.start(t, "coordinator", "fence: /no/fence: no such file")
 	head.start(t, "agent", "")
 	node.edit(t, "agent.yaml", "cgroup:", "memory_mib: 999999999\ncgroup:")
 	node.start(t, "agent", "memory_mib is 999999999, but this machine has")
@@ -118,6 +119,7 @@ func TestInit_MakesAnInstallationThatRuns(t *testing.T) {
 	waittest.Until(t, time.Minute, "both nodes are alive", func() bool {
 		return strings.Count(fermata(t, nil, "node", "list", "--coordinator", subnet+"1:7410").stdout, " alive ") == 2
 	})
+	head.edit(t, "coordinator.yaml", "/no/fence", "/bin/true")
 	checkBesideDaemons(t, head, subnet)
 }
 

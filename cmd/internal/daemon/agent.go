@@ -136,13 +136,12 @@ when the node has neither an agent nor a guest.`,
 			}
 			defer m.Close()
 			cfg.Metrics, cfg.Tracer = m.Metrics(), m.Tracer()
+			startChecks := agentStartChecks(f, &cfg)
 			a, err := nodeagent.New(cfg)
 			if err != nil {
 				return fault.Wrap(fault.Invalid, err, "%s", file)
 			}
-			if err := cmp.Or(beyondMachine(f), errors.Join(cfg.Overdrafts()...)); err != nil {
-				logger.Warn("the configuration offers more memory than there is", "problem", err)
-			}
+			defer warnAtStart(cmd.Context(), logger, startChecks)()
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
 			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), a, systemd))
 		},

@@ -42,7 +42,10 @@ func checkable(env *app.Env, c *cobra.Command, check func(context.Context, strin
 
 With --check, read the configuration as a start would, and list everything that
 cannot work on this machine. This changes nothing, and works while the daemon
-runs. If a check is marked fail!, the exit status is 2 (invalid).`
+runs. If a check is marked fail!, the exit status is 2 (invalid).
+
+A start makes these checks, too, without waiting for them. It logs a warning
+for each problem that does not end the daemon.`
 	c.Example += "\n  fermata " + c.Name() + " --check"
 	start := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -168,7 +171,7 @@ func private(path string) error {
 }
 
 // repository checks that a daemon can open the repository and write to it. Unless installation is empty, the
-// repository must not belong to another.
+// repository must not belong to another. key is loaded unless cfg has one.
 func (c *checks) repository(ctx context.Context, cfg repository.Config, key config.Key, installation string) {
 	if cfg.Dir == "" {
 		return // the check of the settings says so
@@ -188,8 +191,10 @@ func (c *checks) repository(ctx context.Context, cfg repository.Config, key conf
 }
 
 func tryRepository(ctx context.Context, cfg repository.Config, key config.Key, installation string) (err error) {
-	if cfg.Key, err = key.Load(ctx); err != nil {
-		return err
+	if cfg.Key == nil {
+		if cfg.Key, err = key.Load(ctx); err != nil {
+			return err
+		}
 	}
 	r, err := repository.Open(ctx, cfg)
 	switch {

@@ -61,6 +61,9 @@ func bind(at netip.AddrPort) error {
 	return err
 }
 
+// portCheck returns a problem if the daemon that runs as a subcommand cannot listen at an address.
+type portCheck func(ctx context.Context, addr, daemon string) error
+
 // listenable returns a problem unless a daemon can listen at an address, or does so already. daemon is the
 // subcommand that it runs. Malformed addresses are left to the check of the settings.
 func listenable(ctx context.Context, addr, daemon string) error {

@@ -30,6 +30,7 @@ import (
 )
 
 // CheckAgent reads the configuration of an agent as its start would, and tries what it names. It changes nothing.
+// A check that the agent does not make by itself also belongs in agentStartChecks.
 func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	var c checks
 	var f config.Agent
@@ -43,18 +44,15 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	_, err := nodeagent.New(cfg)
 	c.add("settings", path, withoutCertificate(err)...)
 	id := c.certificate(identity.Peer{Role: identity.RoleAgent, Name: f.Name}, f.Files(), f.Plaintext)
-	var installation string
-	if id != nil {
-		installation = id.Installation()
-	}
-	c.repository(ctx, cfg.Repository, key, installation)
-	c.agentAddresses(ctx, f)
+	c.repository(ctx, cfg.Repository, key, installationOf(id))
+	c.agentAddresses(ctx, f, listenable)
 	c.monitoring(ctx, identity.RoleAgent, f.Metrics, f.Traces, f.Plaintext)
 	c.coordinators(ctx, f, id)
 	c.agentDirectories(f)
 	c.memory(f, cfg.Overdrafts())
 	c.tier(f)
 	c.qemu(ctx, f)
+	c.qemuUser(f)
 	c.bridges(f.Bridges)
 	if err := yama.Check(); err != nil {
 		c.add("ptrace", "", err)
@@ -62,13 +60,21 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	return c
 }
 
-func (c *checks) agentAddresses(ctx context.Context, f config.Agent) {
+// installationOf returns the installation of an agent, or "" if id is nil.
+func installationOf(id *identity.Identity) string {
+	if id == nil {
+		return ""
+	}
+	return id.Installation()
+}
+
+func (c *checks) agentAddresses(ctx context.Context, f config.Agent, port portCheck) {
 	var problems []error
 	for _, a := range []struct{ listen, daemon, key, advertise string }{
 		{f.Listen, "agent", "advertise", f.Advertise},
 		{f.FabricListen, "data-plane", "fabric_advertise", f.FabricAdvertise},
 	} {
-		err := listenable(ctx, a.listen, a.daemon)
+		err := port(ctx, a.listen, a.daemon)
 		if err == nil && a.advertise != "" {
 			err = reachable(ctx, a.key, a.advertise, a.listen)
 		}
@@ -90,13 +96,17 @@ func (c *checks) agentAddresses(ctx context.Context, f config.Agent) {
 	c.add("addresses", f.Listen+", "+f.FabricListen, problems...)
 }
 
-// coordinators connects to each coordinator. One that does not run yet is no reason to fail.
-func (c *checks) coordinators(ctx context.Context, f config.Agent, id *identity.Identity) {
+// hasCoordinators warns if an agent has none.
+func (c *checks) hasCoordinators(f config.Agent) bool {
 	if len(f.Coordinators) == 0 {
 		c.add("coordinators", "", warning{problem("list them under coordinators", "none, so the node registers nowhere")})
-		return
 	}
-	if id == nil && !f.Plaintext {
+	return len(f.Coordinators) > 0
+}
+
+// coordinators connects to each coordinator. One that does not run yet is no reason to fail.
+func (c *checks) coordinators(ctx context.Context, f config.Agent, id *identity.Identity) {
+	if !c.hasCoordinators(f) || id == nil && !f.Plaintext {
 		return
 	}
 	problems := make([]error, len(f.Coordinators))
@@ -208,8 +218,10 @@ func (c *checks) qemu(ctx context.Context, f config.Agent) {
 		err = problem("install QEMU, or name its binary with the key qemu", "%w", err)
 	}
 	c.add("qemu", fmt.Sprintf("%s %s", info.Binary, info.Version), err)
+}
 
-	switch jail, err := lifecycle.NewJail(f.QEMUUser, lifecycle.NoCgroup, info, hclog.NewNullLogger()); {
+func (c *checks) qemuUser(f config.Agent) {
+	switch jail, err := lifecycle.NewJail(f.QEMUUser, lifecycle.NoCgroup, probe.Info{}, hclog.NewNullLogger()); {
 	case err != nil:
 		c.add("qemu-user", "", err)
 	case os.Geteuid() != 0:

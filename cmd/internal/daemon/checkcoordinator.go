@@ -18,7 +18,7 @@ import (
 )
 
 // CheckCoordinator reads the configuration of a coordinator as its start would, and tries what it names. It
-// changes nothing.
+// changes nothing. A check that the coordinator does not make by itself also belongs in coordinatorStartChecks.
 func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	var c, later checks
 	var f config.Coordinator
@@ -42,12 +42,9 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 		installation = coordinator.InstallationID(cfg.Identity)
 	}
 	c.repository(ctx, cfg.Repository, f.Repository.Key, installation)
-	c.coordinatorAddresses(ctx, f)
+	c.coordinatorAddresses(ctx, f, listenable)
 	c.monitoring(ctx, identity.RoleCoordinator, f.Metrics, f.Traces, f.Plaintext)
-	if f.Web.Listen != "" {
-		url, err := pageURL(ctx, f, cfg.Identity)
-		c.add("web", url, cmp.Or(listenable(ctx, f.Web.Listen, "coordinator"), err))
-	}
+	c.web(ctx, f, cfg.Identity, listenable)
 	if etcdErr != nil {
 		c.add("etcd", "", etcdErr)
 	} else {
@@ -57,10 +54,10 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	return c
 }
 
-func (c *checks) coordinatorAddresses(ctx context.Context, f config.Coordinator) {
+func (c *checks) coordinatorAddresses(ctx context.Context, f config.Coordinator, port portCheck) {
 	var problems []error
 	for i, addr := range f.Listen {
-		problems = append(problems, listenable(ctx, addr, "coordinator"), hidden(ctx, addr))
+		problems = append(problems, port(ctx, addr, "coordinator"), hidden(ctx, addr))
 		if slices.Contains(f.Listen[:i], addr) && !strings.HasSuffix(addr, ":0") {
 			problems = append(problems, fmt.Errorf("listen has %s twice", addr))
 		}

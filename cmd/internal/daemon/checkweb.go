@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -11,6 +12,14 @@ import (
 	"fermata/protocol/identity"
 	"fermata/protocol/text"
 )
+
+// web checks web.listen, if it is set.
+func (c *checks) web(ctx context.Context, f config.Coordinator, id *identity.Identity, port portCheck) {
+	if f.Web.Listen != "" {
+		url, err := pageURL(ctx, f, id)
+		c.add("web", url, cmp.Or(port(ctx, f.Web.Listen, "coordinator"), err))
+	}
+}
 
 // pageURL returns an address at which browsers get the page from web.listen, or else a warning. The page is served
 // only under the hosts of the certificate. If id is nil or web.listen is wrong, which other checks report, it returns

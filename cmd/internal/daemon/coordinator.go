@@ -220,6 +220,7 @@ cannot take checkpoints or restart clusters.`,
 			if err != nil {
 				return fault.Wrap(fault.Invalid, err, "%s", file)
 			}
+			defer warnAtStart(cmd.Context(), logger, coordinatorStartChecks(f, cfg))()
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
 			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), c, systemd))
 		},
