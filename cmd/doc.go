@@ -28,6 +28,7 @@
 //	lab         a complete installation on one machine
 //	monitor     metrics, health checks, traces and systemd's notifications of a process
 //	saveddisk   a disk of a checkpoint, as its guest saw it
+//	browser     how a link gets into the user's browser
 //	pcapng      the trace of a network as a file
 //	config      the daemons' configuration files
 //	setting     how the values in such files are decoded

@@ -1,18 +1,14 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"html"
-	"os"
-	"os/exec"
-	"syscall"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/browser"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -31,7 +27,13 @@ interrupt the command. The page acts with your certificate: an operator gets
 buttons for checkpoints, rollbacks and branches, and a viewer only looks.
 
 The command prints a link that logs one browser in, within ten minutes. It opens
-the link with the program in BROWSER, or with xdg-open if there is a display.
+the link with the command in BROWSER, or with xdg-open if there is a display.
+BROWSER may list several commands with colons between them; the first that
+works is used. In their arguments, %s stands for the page.
+
+The browser gets a private file that leads to the link. The file is in TMPDIR
+or /tmp, or in your home directory if you use snaps. If a confined browser
+cannot read it, paste the printed link.
 
 If the browser is on another machine, choose a port and forward it with ssh -L.`,
 		Example: `  fermata ui
@@ -63,32 +65,16 @@ func (o *operator) ui(ctx context.Context, port uint16, open bool) (err error) {
 		return errors.Join(err, l.Close())
 	}
 	o.Env.Notice("the link works once, within %.0f minutes; Ctrl-C closes the page", front.LinkLifetime.Minutes())
-	getenv := o.Env.Getenv
-	if open && cmp.Or(getenv("BROWSER"), getenv("DISPLAY"), getenv("WAYLAND_DISPLAY")) != "" {
-		file, err := openBrowser(cmp.Or(getenv("BROWSER"), "xdg-open"), link)
-		if err != nil {
-			o.Env.Notice("open the link yourself: %v", err)
-		}
-		defer func() { _ = os.Remove(file) }() // its link ends with this process
+	if open {
+		var showing sync.WaitGroup
+		defer showing.Wait()
+		valid, cancel := context.WithDeadline(ctx, expires)
+		defer cancel()
+		showing.Go(func() {
+			if err := browser.Show(valid, o.Env.Getenv, link); err != nil {
+				o.Env.Notice("open the link yourself: %v", err)
+			}
+		})
 	}
 	return local.Run(ctx)
-}
-
-// openBrowser opens a private file that leads to the link, because all users can read the arguments of a program.
-// The caller removes the file, also after an error.
-func openBrowser(program, link string) (file string, err error) {
-	f, err := os.CreateTemp("", "fermata-ui-*.html")
-	if err != nil {
-		return "", err
-	}
-	_, err = fmt.Fprintf(f, `<!doctype html><meta http-equiv="refresh" content="0;url=%s">`, html.EscapeString(link))
-	if err := errors.Join(err, f.Close()); err != nil {
-		return f.Name(), err
-	}
-	browser := exec.Command(program, f.Name())
-	browser.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Ctrl-C must not end it
-	if err := browser.Start(); err != nil {
-		return f.Name(), err
-	}
-	return f.Name(), browser.Process.Release()
 }
