@@ -94,3 +94,12 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # Batch jobs; see docs/slurm.md.
 # job_bridges: [office]       # bridges that their clusters may use; default: none
 # jobs_dir: /run/fermata-jobs # their certificates; jobs need FERMATA_JOBS_DIR if you change it
+
+# metrics: # for Prometheus and health checks; see docs/monitoring.md. Default: off
+#   listen: 192.0.2.11:7491
+#   plaintext: false # no TLS; only on loopback
+#   pprof: false     # serve /debug/pprof/ to operators
+
+# traces: # where to send spans, with OTLP over gRPC. Default: off
+#   endpoint: https://collector:4317 # or http://127.0.0.1:4317, or unix:PATH
+#   ca: /etc/fermata/collector-ca.crt # default: the authorities of the system

@@ -59,6 +59,20 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 #   - events: [node-lost, node-back]
 #     command: [/etc/fermata/post-event, /etc/fermata/webhook.curl]
 
+# metrics: # for Prometheus and health checks; see docs/monitoring.md. Default: off
+#   listen: 192.0.2.1:7490
+#   plaintext: false # no TLS; only on loopback
+#   pprof: false     # serve /debug/pprof/ to operators
+
+# traces: # where to send spans, with OTLP over gRPC. Default: off
+#   endpoint: https://collector:4317 # or http://127.0.0.1:4317, or unix:PATH
+#   ca: /etc/fermata/collector-ca.crt # default: the authorities of the system
+
+# The page for browsers that have a certificate; see docs/web.md. It is served only under the hosts of the
+# coordinator's certificate (--host), and fermata coordinator --check prints its URL. Default: off.
+# web:
+#   listen: 192.0.2.1:7480
+
 timeouts: # if a step makes no progress for this long, the operation is aborted; guests keep running
   prepare: 1m # plus 0.2 s for each GiB of the guests on a node
   cut: 1m     # for the whole step, on top of the pause budget
