@@ -41,22 +41,37 @@ type Gateways struct {
 
 // CheckGateways refuses the gateways of a request if the site does not allow them or a port is in use.
 func (w *Wire) CheckGateways(req *api.CreateGuestsRequest) error {
+	ctx, cancel := context.WithTimeout(context.Background(), portBudget)
+	defer cancel()
+	return w.checkGateways(ctx, req)
+}
+
+// checkGateways waits until ctx ends for the ports that the cluster's last incarnation here may still be giving up.
+func (w *Wire) checkGateways(ctx context.Context, req *api.CreateGuestsRequest) error {
 	networks, err := w.GatewaysOf(req)
 	if err != nil {
 		return err
 	}
-	var own []subnet.Forward // the cluster's present incarnation gives them up
+	var own []subnet.Forward
+	held := false // the record outlasts the guests, and others may have taken its ports since
 	if c := w.Host.Cluster(req.GetCluster()); c != nil {
+		held = len(c.All()) > 0
 		for _, n := range c.Record().Gateways {
 			own = append(own, n.Forwards...)
 		}
 	}
 	for _, n := range networks {
 		for _, f := range n.Forwards {
-			if slices.ContainsFunc(own, func(o subnet.Forward) bool { return o.Listen == f.Listen }) {
+			var l *os.File
+			var listenErr error
+			switch {
+			case !slices.ContainsFunc(own, func(o subnet.Forward) bool { return o.Listen == f.Listen }):
+				l, listenErr = w.listenFor(f)
+			case held: // the present incarnation gives it up
 				continue
+			default:
+				l, listenErr = w.awaitPort(ctx, f)
 			}
-			l, listenErr := w.listenFor(f)
 			if listenErr == nil {
 				listenErr = l.Close()
 			}
@@ -208,10 +223,7 @@ func (w *Wire) startGateway(ctx context.Context, rec journal.Cluster, n subnet.N
 	ctx, cancel := context.WithTimeout(ctx, portBudget)
 	defer cancel()
 	for _, forward := range n.Forwards {
-		f, err := w.listenFor(forward)
-		for errors.Is(err, syscall.EADDRINUSE) && wait.For(ctx, portPause) == nil {
-			f, err = w.listenFor(forward)
-		}
+		f, err := w.awaitPort(ctx, forward)
 		if err != nil {
 			return err
 		}
@@ -246,6 +258,15 @@ func (w *Wire) listenForAgent(rec journal.Cluster, n subnet.Network) (f *os.File
 		f, err = l.File()
 		return errors.Join(err, l.Close())
 	})
+	return f, err
+}
+
+// awaitPort is listenFor, but tries a port that is in use until ctx ends.
+func (w *Wire) awaitPort(ctx context.Context, forward subnet.Forward) (*os.File, error) {
+	f, err := w.listenFor(forward)
+	for errors.Is(err, syscall.EADDRINUSE) && wait.For(ctx, portPause) == nil {
+		f, err = w.listenFor(forward)
+	}
 	return f, err
 }
 
