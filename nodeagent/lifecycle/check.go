@@ -27,8 +27,8 @@ import (
 //
 // It finds every problem that can be found without starting a guest: guests that do not fit into the
 // node's memory or file systems, machines that this QEMU does not support or that differ from the
-// checkpoint's, missing files and bridges, and missing pages. With read_data it also reads all
-// pages, which reveals damaged ones. It reads less where the restore will; see depths.
+// checkpoint's, missing or unfit files, missing firmware and bridges, and missing pages. With read_data
+// it also reads all pages, which reveals damaged ones. It reads less where the restore will; see depths.
 func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report func(*api.CheckGuestsUpdate) error) error {
 	create := req.GetCreate()
 	if err := errors.Join(guest.CheckName("cluster", create.GetCluster()), checkCreate(create)); err != nil {
@@ -192,6 +192,33 @@ func (c *guestCheck) bootFiles(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// boot checks the contents of the files for a fresh boot, and that the node has the firmware for them.
+func (c *guestCheck) boot(ctx context.Context) (err error) {
+	k, g := c.keeper, c.spec
+	if err := k.Files.CheckBootFiles(ctx, g.Kernel, g.Initrd); err != nil {
+		return err
+	}
+	bases := make([]*qemu.Image, len(g.Disks))
+	defer func() {
+		for _, chain := range bases {
+			k.Files.CloseChain(chain)
+		}
+	}()
+	for i, d := range g.Disks {
+		if bases[i], err = k.Images.OpenDisk(ctx, nil, d, nil); err == nil {
+			err = k.Files.CheckContent(ctx, bases[i], g.Kernel != "" || i > 0)
+		}
+		if err != nil {
+			return fmt.Errorf("disk %s: %w", d.Name, err)
+		}
+	}
+	if c.reader == nil && slices.ContainsFunc(g.Disks, func(d *api.DiskSpec) bool { return d.Image != "" }) {
+		return nil // Check reports why
+	}
+	_, _, err = k.firmwareFor(ctx, g, c.reader, bases)
+	return err
 }
 
 func (c *guestCheck) disks(ctx context.Context) error {

@@ -17,26 +17,39 @@ import (
 // chooseFirmware returns the firmware of a guest that boots afresh from disks, which placeDisks has returned. It
 // records in the guest if that firmware will find nothing to boot.
 func (b *builder) chooseFirmware(ctx context.Context, disks []qemu.Disk) (firmware.UEFI, error) {
-	g := b.guest
-	uefi := g.Spec.Firmware == api.FirmwareUEFI
-	if g.Spec.Kernel == "" {
+	bases := make([]*qemu.Image, len(disks))
+	for i, d := range disks {
+		if bases[i] = d.Backing; d.ReadOnly {
+			bases[i] = &qemu.Image{Path: d.Path, Format: d.Format, Backing: d.Backing, File: d.File}
+		}
+	}
+	u, note, err := b.keeper.firmwareFor(ctx, b.guest.Spec, b.reader, bases)
+	b.guest.Unbootable = note
+	return u, err
+}
+
+// firmwareFor returns the firmware of a guest whose disks have these base images, and the result of unbootable.
+func (k *Keeper) firmwareFor(
+	ctx context.Context, g *api.GuestSpec, reader *repository.Reader, bases []*qemu.Image,
+) (u firmware.UEFI, note string, err error) {
+	uefi := g.Firmware == api.FirmwareUEFI
+	if g.Kernel == "" {
 		var found firmware.Boots
-		for i, spec := range g.Spec.Disks {
-			boots, err := b.examine(ctx, spec, disks[i])
+		for i, spec := range g.Disks {
+			boots, err := k.examine(ctx, spec, reader, bases[i])
 			if err != nil {
-				return firmware.UEFI{}, fmt.Errorf("disk %s: look for a boot loader: %w", spec.Name, err)
+				return u, "", fmt.Errorf("disk %s: look for a boot loader: %w", spec.Name, err)
 			}
 			found.BIOS, found.UEFI = found.BIOS || boots.BIOS, found.UEFI || boots.UEFI
 		}
 		// BIOS starts faster, and needs no package on the node.
-		uefi = uefi || g.Spec.Firmware == "" && found.UEFI && !found.BIOS
-		g.Unbootable = unbootable(found, uefi)
+		uefi = uefi || g.Firmware == "" && found.UEFI && !found.BIOS
+		note = unbootable(found, uefi)
 	}
-	if !uefi {
-		return firmware.UEFI{}, nil
+	if uefi {
+		u, err = firmware.Find(firmware.Directories(), g.Machine)
 	}
-	u, err := firmware.Find(firmware.Directories(), g.Spec.Machine)
-	return u, guest.MachineFault(err)
+	return u, note, guest.MachineFault(err)
 }
 
 // unbootable says why the firmware finds nothing to boot, or returns "".
@@ -54,25 +67,24 @@ func unbootable(found firmware.Boots, uefi bool) string {
 }
 
 // examine looks for boot loaders in the base image of a disk.
-func (b *builder) examine(ctx context.Context, spec *api.DiskSpec, d qemu.Disk) (firmware.Boots, error) {
+func (k *Keeper) examine(
+	ctx context.Context, spec *api.DiskSpec, reader *repository.Reader, base *qemu.Image,
+) (firmware.Boots, error) {
 	switch {
 	case spec.Image != "": // the node's copy may still have holes
 		ref, err := storedBase(spec)
 		if err != nil {
 			return firmware.Boots{}, err
 		}
-		image, err := b.reader.Open(ctx, ref)
+		image, err := reader.Open(ctx, ref)
 		if err != nil {
 			return firmware.Boots{}, err
 		}
 		return firmware.Examine(storedDisk{ctx, image}, spec.Cdrom)
 	case spec.Path == "":
 		return firmware.Boots{}, nil
-	case spec.ReadOnly:
-		return b.keeper.Files.Boots(ctx, &qemu.Image{Path: d.Path, Format: d.Format, Backing: d.Backing, File: d.File},
-			spec.Cdrom)
 	}
-	return b.keeper.Files.Boots(ctx, d.Backing, false)
+	return k.Files.Boots(ctx, base, spec.ReadOnly && spec.Cdrom)
 }
 
 // storedDisk reads an image in the repository during one call.

@@ -58,6 +58,9 @@ func (launched) check(ctx context.Context, c *guestCheck) error {
 		return c.disks(ctx)
 	}
 	errs := []error{c.bootFiles(ctx), c.disks(ctx), c.keeper.checkHugePages(c.spec)}
+	if c.image == nil && errors.Join(errs...) == nil {
+		errs = append(errs, c.boot(ctx))
+	}
 	if c.image != nil && storage.Find(c.image, storage.KindDevices, storage.KindDevices) == nil {
 		errs = append(errs, fault.New(fault.Corrupt, "the image has no device state"))
 	}
