@@ -50,18 +50,20 @@ func (r *room) put(g Guest) {
 // chooser picks a room for g from those that have space for it. There is at least one.
 type chooser func(rooms []*room, g Guest) *room
 
-// place first places the guests that are bound to a node. It then places the others, the
-// largest first, because they are the hardest to place.
-func place(nodes []Node, guests []Guest, fixed map[string]string, choose chooser) (map[string]string, Misfits) {
+// largestFirst is the usual order of guests, because large ones are the hardest to place.
+func largestFirst(a, b Guest) int {
+	return cmp.Or(cmp.Compare(b.Memory, a.Memory), cmp.Compare(b.VCPUs, a.VCPUs), cmp.Compare(a.Name, b.Name))
+}
+
+// choosiestFirst begins with the guests that can run on the fewest nodes.
+func choosiestFirst(a, b Guest) int {
+	return cmp.Or(cmp.Compare(len(b.Unfit), len(a.Unfit)), largestFirst(a, b))
+}
+
+// place first places the guests that are bound to a node, and then the others, each in the given order.
+func place(nodes []Node, order []Guest, fixed map[string]string, choose chooser) (map[string]string, Misfits) {
 	rooms, byName := roomsOf(nodes)
-	order := slices.Clone(guests)
-	slices.SortFunc(order, func(a, b Guest) int {
-		return cmp.Or(
-			cmp.Compare(b.Memory, a.Memory),
-			cmp.Compare(b.VCPUs, a.VCPUs),
-			cmp.Compare(a.Name, b.Name))
-	})
-	where := make(map[string]string, len(guests))
+	where := make(map[string]string, len(order))
 	var misfits Misfits
 	for _, g := range order {
 		node, must := fixed[g.Name]
@@ -80,7 +82,11 @@ func place(nodes []Node, guests []Guest, fixed map[string]string, choose chooser
 		if _, must := fixed[g.Name]; must {
 			continue
 		}
-		able := slices.DeleteFunc(slices.Clone(rooms), func(r *room) bool { return slices.Contains(g.Unfit, r.name) })
+		unfit := make(map[*room]bool, len(g.Unfit))
+		for _, name := range g.Unfit {
+			unfit[byName[name]] = true
+		}
+		able := slices.DeleteFunc(slices.Clone(rooms), func(r *room) bool { return unfit[r] })
 		var fitting []*room
 		for _, r := range able {
 			if r.fits(g) {

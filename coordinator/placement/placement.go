@@ -97,6 +97,21 @@ func Plan(nodes []Node, guests []Guest, policy spec.Policy, r Restrictions) ([]A
 	if err != nil {
 		return nil, err
 	}
+	plan, err := arrange(allowed, guests, fixed, policy, r, largestFirst)
+	if err != nil && slices.ContainsFunc(guests, func(g Guest) bool { return len(g.Unfit) != len(guests[0].Unfit) }) {
+		// A guest that can run anywhere may have taken the only room that another one can use.
+		if other, err := arrange(allowed, guests, fixed, policy, r, choosiestFirst); err == nil {
+			return other, nil
+		}
+	}
+	return plan, err
+}
+
+// arrange is Plan for a request without contradictions, and one order of the guests.
+func arrange(
+	allowed []Node, guests []Guest, fixed map[string]string, policy spec.Policy, r Restrictions, by func(a, b Guest) int,
+) ([]Assignment, error) {
+	order := slices.SortedFunc(slices.Values(guests), by)
 	choose := spread
 	if policy == spec.Pack {
 		choose = pack
@@ -105,16 +120,16 @@ func Plan(nodes []Node, guests []Guest, policy spec.Policy, r Restrictions) ([]A
 	if r.AntiAffinity != "" {
 		choose, fallBack = apart(choose), apart(firstFit)
 	}
-	where, misfits := place(allowed, guests, fixed, choose)
+	where, misfits := place(allowed, order, fixed, choose)
 	if len(misfits) > 0 || r.AntiAffinity != "" && len(shared(where)) > 0 {
 		// Spreading the load evenly may leave gaps that are too small for the remaining
 		// guests.
-		if other, left := place(allowed, guests, fixed, fallBack); len(misfits) > 0 || len(left) == 0 && len(shared(other)) == 0 {
+		if other, left := place(allowed, order, fixed, fallBack); len(misfits) > 0 || len(left) == 0 && len(shared(other)) == 0 {
 			where, misfits = other, left
 		}
 	}
 	if len(misfits) > 0 && r.AntiAffinity == spec.Preferred {
-		where, misfits = place(allowed, guests, fixed, firstFit)
+		where, misfits = place(allowed, order, fixed, firstFit)
 	}
 	if together := shared(where); len(misfits) == 0 && len(together) > 0 && r.AntiAffinity == spec.Required {
 		return nil, fault.New(fault.NoSpace, "each guest needs a node of its own (anti_affinity), but %s", strings.Join(together, ", and "))
