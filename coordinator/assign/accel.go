@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -60,6 +61,7 @@ type drawback struct {
 // Weights of drawbacks. Each missing feature weighs 1.
 const (
 	unknownFeatures = 1 << 10
+	noRepository    = 1 << 15 // may pass, whereas a guest that boots without KVM stays without it
 	noKVM           = 1 << 20
 )
 
@@ -88,10 +90,18 @@ func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool) map[string]draw
 		}
 		all[n.GetName()] = d
 	}
-	least := noKVM
-	for name := range all {
+	least := math.MaxInt
+	for _, n := range nodes {
+		name := n.GetName()
 		if anyListed && slices.Contains(unlisted, name) {
 			all[name] = drawback{unknownFeatures, "has another kind of processor"}
+		}
+		if d := all[name]; n.GetRepositoryProblem() != "" {
+			text := "cannot use the repository"
+			if d.weight > 0 {
+				text = d.text + " and " + text
+			}
+			all[name] = drawback{d.weight + noRepository, text}
 		}
 		least = min(least, all[name].weight)
 	}

@@ -23,6 +23,7 @@ type Wishes struct {
 	Job   *api.Job          // in which the guests run, so that only its nodes are used; nil: none
 
 	Without []string // nodes that get no guests, whatever else is wished
+	Refused Refusals // what nodes have refused; see Guests
 }
 
 // AsPinned returns the wish that pinned guests stay where they are. An operator may have placed them on
@@ -45,7 +46,7 @@ type Layout struct {
 }
 
 // Guests decides on which nodes the guests of a specification run, after the present guests of their
-// cluster have ended.
+// cluster have ended. It gives a node what that has refused only if it finds no other way.
 //
 // On error: class no-space names each guest that fits on no node, and class unavailable a
 // requested node that does not answer or is cordoned.
@@ -94,11 +95,8 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, err
 	}
 	r := placement.Restrictions{On: w.On, Nodes: w.Nodes, AntiAffinity: s.AntiAffinity}
-	avoid := secondChoices(s, infos, w.On)
-	plan, err := placement.Plan(nodes, avoiding(guests, avoid), s.Policy, r)
-	if err != nil && len(avoid) > 0 {
-		plan, err = placement.Plan(nodes, guests, s.Policy, r)
-	}
+	avoid := secondChoices(s, keep(infos, func(n *api.NodeInfo) bool { return w.Refused[n.GetName()] == nil }), w.On)
+	plan, err := puzzle{spec: s, infos: infos, nodes: nodes, restrictions: r}.solve(guests, w.Refused, avoid)
 	if err != nil && len(cordoned) > 0 {
 		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
 	}
@@ -113,21 +111,12 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		}
 	}
 	l.Parts = split(s, seen, l.Where, w.Job)
-	return l, joinOutside(s, seen, l.Parts)
+	return l, joinOutside(s, seen, l.Parts, w.Refused)
 }
 
-// avoiding returns the guests with their second choices added to the nodes that cannot run them.
-func avoiding(guests []placement.Guest, avoid map[string]map[string]drawback) []placement.Guest {
-	guests = slices.Clone(guests)
-	for i, g := range guests {
-		guests[i].Unfit = slices.AppendSeq(slices.Clone(g.Unfit), maps.Keys(avoid[g.Name]))
-	}
-	return guests
-}
-
-// joinOutside assigns each uplink to the first node of the cluster that offers its bridge.
-// It refuses the placement if a bridge is missing.
-func joinOutside(s *spec.Spec, seen inventory.Nodes, parts []deploy.Part) error {
+// joinOutside assigns each uplink to the first node of the cluster that offers its bridge, if possible
+// to one that has refused nothing. It refuses the placement if a bridge is missing.
+func joinOutside(s *spec.Spec, seen inventory.Nodes, parts []deploy.Part, refused Refusals) error {
 	offers := func(part deploy.Part, bridge string) bool {
 		return slices.Contains(seen.Find(part.Node.Name).Info.GetBridges(), bridge)
 	}
@@ -142,7 +131,12 @@ func joinOutside(s *spec.Spec, seen inventory.Nodes, parts []deploy.Part) error 
 		}
 	}
 	for _, u := range s.Uplinks() {
-		i := slices.IndexFunc(parts, func(part deploy.Part) bool { return offers(part, u.GetBridge()) })
+		i := slices.IndexFunc(parts, func(part deploy.Part) bool {
+			return offers(part, u.GetBridge()) && refused[part.Node.Name] == nil
+		})
+		if i < 0 {
+			i = slices.IndexFunc(parts, func(part deploy.Part) bool { return offers(part, u.GetBridge()) })
+		}
 		if i < 0 {
 			return fault.New(fault.Mismatch, "network %s of cluster %s has uplink %s, which no node of the cluster offers; name it under bridges in the agent.yaml of one of them, or place a guest on a node that does",
 				u.GetNetwork(), s.Name, u.GetBridge())
