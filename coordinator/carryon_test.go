@@ -147,7 +147,7 @@ func TestCarryOn_Fails(t *testing.T) {
 		_, err := first.restart(&api.RestartRequest{Cluster: "web", From: all[0].GetId(), Rollback: true})
 		return err
 	})
-	l.agents["n1"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.NoSpace, "taken meanwhile"))
+	l.refuse(fault.NoSpace, "taken meanwhile", "n1", "n2")
 	l.election.Depose()
 	wantFault(t, <-ended, fault.Unknown)
 	l.settled()
@@ -155,6 +155,7 @@ func TestCarryOn_Fails(t *testing.T) {
 	if guests := l.guests("web"); len(guests) != 0 {
 		t.Errorf("guests %v are left, want none", guests)
 	}
+	l.agents["n1"].Heal()
 	if _, err := second.restart(&api.RestartRequest{Cluster: "web"}); err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +259,7 @@ func TestCarryOn_FailsBeforeAnythingWasEnded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Mismatch, "other machine"))
+	l.refuse(fault.Mismatch, "other machine", "n1", "n2")
 	second := l.standby(1)
 	l.settled()
 	second.awaitNodes()

@@ -20,11 +20,9 @@ func TestRestart_ChecksBeforeItEndsGuests(t *testing.T) {
 		text  string
 	}{
 		{"no epoch is left", func(l *rig, _ *api.Checkpoint) { l.useLastEpoch("web") }, fault.Invalid, "choose an epoch"},
-		{"a node has another machine", func(l *rig, _ *api.Checkpoint) {
-			for range 2 {
-				l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Mismatch, "saved by 10.0, here the older 7.2"))
-			}
-		}, fault.Mismatch, "check-guests on node n2"},
+		{"the nodes have another machine", func(l *rig, _ *api.Checkpoint) {
+			l.refuse(fault.Mismatch, "saved by 10.0, here the older 7.2", "n1", "n2")
+		}, fault.Mismatch, "check-guests on node n1"},
 		{"a pack is gone", func(l *rig, c *api.Checkpoint) { l.removePacks(c) }, fault.Corrupt, "web@"},
 		{"bytes are damaged", func(l *rig, c *api.Checkpoint) { l.damagePacks(c) }, fault.Corrupt, "web@"},
 	} {
@@ -69,14 +67,14 @@ func (l *rig) useLastEpoch(cluster string) {
 	}
 }
 
-// A start that a node would refuse must leave no trace.
+// A start that all nodes would refuse must leave no trace.
 func TestStart_ChecksFirst(t *testing.T) {
 	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.create("web", "a", "b")
-	l.agents["n2"].Inject(coordinatortest.Check, coordinatortest.Refuse(fault.Invalid, "no kernel"))
+	l.refuse(fault.Invalid, "no kernel", "n1", "n2")
 	_, err := c.startCluster("web")
-	wantFault(t, err, fault.Invalid, "check-guests on node n2", "no kernel")
+	wantFault(t, err, fault.Invalid, "check-guests on node n1: no kernel (likewise on n2)")
 	c.wantState("web", stopped, "")
 	if n := l.agents["n1"].Calls(coordinatortest.Create) + l.agents["n1"].Calls(coordinatortest.Destroy); n != 0 {
 		t.Errorf("n1 got %d calls that change something, want none", n)

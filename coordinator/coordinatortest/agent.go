@@ -76,6 +76,7 @@ type Agent struct {
 	missing     string                       // other memory that images lack; guarded by mu
 	loginSecret []byte                       // guarded by mu
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
+	amend       func(*api.NodeInfo)          // see Amend; guarded by mu
 }
 
 // cluster is the agent's state of one cluster.
@@ -428,6 +429,13 @@ func (a *Agent) Lose() {
 	a.incarnation++
 }
 
+// Amend makes f change all that the node says about itself from now on. f must not call the agent.
+func (a *Agent) Amend(f func(*api.NodeInfo)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.amend = f
+}
+
 func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -457,6 +465,9 @@ func (a *Agent) info() *api.NodeInfo {
 				info.Guests[len(info.Guests)-1].Ending = api.GuestEnding_GUEST_ENDING_HUNG
 			}
 		}
+	}
+	if a.amend != nil {
+		a.amend(info)
 	}
 	return info
 }

@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 
@@ -10,10 +11,20 @@ import (
 	"fermata/protocol/fault"
 )
 
+// CheckError is the error of a check that has failed on some nodes.
+type CheckError struct {
+	ByPart []error // in the order of the parts; nil for those that were accepted
+	all    error
+}
+
+func (e *CheckError) Error() string { return e.all.Error() }
+
+func (e *CheckError) Unwrap() error { return e.all }
+
 // Check asks every node whether it could create its part once the cluster's current guests
 // are gone. If readData is set, the nodes also read and verify all images. Nothing is
 // changed. Check asks all nodes even after a failure, so that the error lists every
-// obstacle.
+// obstacle. That error is a *CheckError.
 func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, readData bool, progress func(*api.Event)) error {
 	byNode := make(map[string]Part, len(parts))
 	nodes := make([]Node, 0, len(parts))
@@ -21,7 +32,7 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 		byNode[p.Node.Name] = p
 		nodes = append(nodes, p.Node)
 	}
-	return d.onEachNode(inc, nodes, StepCheck, func(n Node, client api.NodeClient) error {
+	errs := d.onEachNode(inc, nodes, StepCheck, func(n Node, client api.NodeClient) error {
 		p, checked := byNode[n.Name], false
 		if err := p.checkAgent(inc); err != nil {
 			return err
@@ -38,6 +49,10 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 		}
 		return err
 	})
+	if err := errors.Join(errs...); err != nil {
+		return &CheckError{ByPart: errs, all: err}
+	}
+	return nil
 }
 
 // checkAgent refuses an agent that would take the image of a guest that has powered off for a damaged one.

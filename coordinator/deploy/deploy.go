@@ -325,10 +325,12 @@ func (d *Deployer) DestroyEach(ctx context.Context, inc Incarnation, nodes []Nod
 
 // onEach calls all nodes at once and joins their errors in the order of nodes.
 func (d *Deployer) onEach(inc Incarnation, nodes []Node, step string, call func(api.NodeClient) error) error {
-	return d.onEachNode(inc, nodes, step, func(_ Node, client api.NodeClient) error { return call(client) })
+	errs := d.onEachNode(inc, nodes, step, func(_ Node, client api.NodeClient) error { return call(client) })
+	return errors.Join(errs...)
 }
 
-func (d *Deployer) onEachNode(inc Incarnation, nodes []Node, step string, call func(Node, api.NodeClient) error) error {
+// onEachNode calls all nodes at once and returns the error of each, in the order of nodes.
+func (d *Deployer) onEachNode(inc Incarnation, nodes []Node, step string, call func(Node, api.NodeClient) error) []error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
@@ -343,7 +345,7 @@ func (d *Deployer) onEachNode(inc Incarnation, nodes []Node, step string, call f
 		})
 	}
 	wg.Wait()
-	return errors.Join(errs...)
+	return errs
 }
 
 // timed runs f, logs how long the node took for the step, and adds both to an error.

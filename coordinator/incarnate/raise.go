@@ -9,6 +9,7 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
+	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -34,6 +35,7 @@ type Raise struct {
 	op          string             // ID in the store, from Recorded on
 	before      *Former            // record to which a failure returns before Touched; nil: there is no way back
 	incarnation deploy.Incarnation // of the latest attempt
+	checked     manifest.Round     // checkpoint of the latest plan that has passed Check
 	replaced    replaced
 	lazy        bool // guests of the latest attempt may have lazy memory
 	made        time.Time
@@ -101,10 +103,12 @@ func (r *Raise) Check(ctx context.Context, plan Plan) error {
 	for _, note := range plan.Notes {
 		r.Progress(&api.Event{Step: deploy.StepCheck, Text: note})
 	}
-	readData := r.ReadData || r.Replaces() && !r.hurries(plan)
+	further := r.phase == Touched && r.checked == plan.From // the cluster is down, and waits for this attempt
+	readData := !further && (r.ReadData || r.Replaces() && !r.hurries(plan))
 	if err := r.Deployer.Check(ctx, r.attempt(epoch, plan), plan.Parts, readData, r.Progress); err != nil {
 		return err
 	}
+	r.checked = plan.From
 	return failpoint.Inject(ctx, failpoint.CoordinatorAfterCheck)
 }
 

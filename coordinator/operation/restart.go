@@ -30,7 +30,8 @@ type restart struct {
 	begun   time.Time
 	stays   bool // guests that run stay on their nodes; see place
 
-	source *source // set by plan
+	refused assign.Refusals // set while negotiate runs
+	source  *source         // set by plan
 }
 
 // Restart restarts a cluster from a checkpoint. It needs only the repository: if the store
@@ -181,12 +182,25 @@ func (r *restart) next(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.up.Check(ctx, src.Plan); err != nil {
+		if src, err = r.negotiate(ctx, from, src); err != nil {
 			return fmt.Errorf("restart from %s: %w", from, err)
 		}
 		r.source = src
 		return nil
 	})
+}
+
+// negotiate returns src if its nodes accept it, or else a plan for the same checkpoint that other nodes accept.
+func (r *restart) negotiate(ctx context.Context, from manifest.Round, src *source) (*source, error) {
+	defer func() { r.refused = nil }() // another checkpoint may need less
+	err := r.up.Negotiate(ctx, &src.Plan, func(refused assign.Refusals) (_ *incarnate.Plan, err error) {
+		r.refused = refused
+		if src, err = r.inspect(ctx, from); err != nil {
+			return nil, err
+		}
+		return &src.Plan, nil
+	})
+	return src, err
 }
 
 // checkIdle refuses a running cluster unless the request is a rollback. It relies on the
@@ -263,7 +277,7 @@ func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
 			return nil, errors.Join(err, lookErr)
 		}
 		r.Logger.Warn("restarting again, because the old guests have already been ended", "cluster", r.cluster, "checkpoint", src.From.String(), "error", err)
-		src = again
+		src, r.source = again, again
 		up, err = r.up.Run(r.Term.Context(), src.Plan)
 	}
 	if err != nil {
@@ -287,12 +301,28 @@ func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
 	return report, nil
 }
 
+// recheckBudget bounds the checks for a further attempt once guests have been ended. Nobody can cancel them.
+const recheckBudget = time.Minute
+
 // lookAgain plans again with the nodes that answer now.
 func (r *restart) lookAgain(from manifest.Round) (*source, error) {
-	if err := r.up.Look(r.Term.Context(), nil); err != nil {
+	ctx := r.Term.Context()
+	if err := r.up.Look(ctx, nil); err != nil {
 		return nil, err
 	}
-	return r.inspect(r.Term.Context(), from)
+	src, err := r.inspect(ctx, from)
+	if err != nil {
+		return nil, err
+	}
+	if r.up.Phase() != incarnate.Touched {
+		return r.negotiate(ctx, from, src)
+	}
+	ctx, cancel := context.WithTimeout(ctx, recheckBudget)
+	defer cancel()
+	if accepted, err := r.negotiate(ctx, from, src); err == nil {
+		return accepted, nil
+	}
+	return src, nil // nothing is left to lose, and the attempt reports the obstacle
 }
 
 // prepareRecord makes sure that the cluster has a record, and decides whether a failure can restore it.

@@ -100,9 +100,9 @@ func (r *restart) planFor(
 }
 
 // place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
-// QEMUs.
+// QEMUs. It does so even if a node has refused them, and then fails.
 func (r *restart) place(s *spec.Spec, job *api.Job, without []string) (assign.Layout, error) {
-	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job, Without: without}
+	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job, Without: without, Refused: r.refused}
 	if r.stays && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
 		here := assign.Wishes{On: map[string]string{}, Job: job, Without: without}
 		for _, v := range r.up.Seen {

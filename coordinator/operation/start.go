@@ -116,13 +116,18 @@ func (s *start) choose(ctx context.Context) error {
 		}
 		guests.AddStandardDevices()
 	}
-	if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {
+	place := func(refused assign.Refusals) (_ *incarnate.Plan, err error) {
+		wishes.Refused = refused
+		if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {
+			return nil, err
+		}
+		return &s.target, s.findImages(ctx)
+	}
+	first, err := place(nil)
+	if err != nil {
 		return err
 	}
-	if err := s.findImages(ctx); err != nil {
-		return err
-	}
-	return s.up.Check(ctx, s.target)
+	return s.up.Negotiate(ctx, first, place)
 }
 
 // refuseStarted refuses to start a cluster that has already been started.
