@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
@@ -153,8 +152,7 @@ func (j *Jobs) AdmitCheckpoint(ctx context.Context, cluster string) error {
 		return err
 	}
 	// Old checkpoints are deleted a while after a new one, so the excess may be over by now.
-	s, err := spec.Stored(c.Name, c.Spec)
-	if err == nil && !s.Policies.Checkpoint.Keep.IsZero() && schedule.RetainsAfterAny(s.Policies.Checkpoint, c) {
+	if s, err := spec.Stored(c.Name, c.Spec); err == nil && !s.Policies.Checkpoint.Keep.IsZero() {
 		_ = inTurn(ctx, func() error { return j.Operations.Retain(ctx, cluster) }) // the history has its error
 	}
 	if err = j.makeRoom(ctx, c.Job.UID, all); fault.ClassOf(err) != fault.NoSpace {
