@@ -135,11 +135,12 @@ running. Settings that you leave out do not change.
 store it while the repository is idle, so the next checkpoint is durable sooner.
 auto looks 20 times between two checkpoints, or each minute with --every never.
 
-After each checkpoint, even with --every never, the coordinator deletes those that
-no --keep rule keeps, including manual ones. Without any rule, it deletes none.
-The newest intact checkpoint is always kept. The rules are those of "fermata repo
-prune". Rules that an earlier release may have stored apply only after automatic
-checkpoints, until you change them; "policy show" says so.
+After each checkpoint, even with --every never, the coordinator deletes those
+that no --keep rule keeps, including manual ones. Without any rule, it deletes
+none. The newest intact checkpoint is always kept. The rules are those of
+"fermata repo prune". Rules that an earlier release may have stored apply only
+after automatic checkpoints, until you change them or turn on --transient.
+"policy show" says so.
 
 --recovery says what the coordinator does after a failure:
   auto   restart the whole cluster from its newest intact checkpoint
@@ -170,9 +171,12 @@ the next start or restart on.
 				if _, err := spec.RecoveryOf(recovery); err != nil { // before the schedule is changed
 					return err
 				}
-				keep := schedule.GetKeep()
-				// Without any rule, nothing is deleted.
-				if keep != nil && !proto.Equal(keep, &api.Retention{}) && !proto.Equal(keep, cluster.GetSchedule().GetSchedule().GetKeep()) {
+				keep, was := schedule.GetKeep(), cluster.GetSchedule()
+				// Without any rule, nothing is deleted. Rules that have been dormant wake up with a schedule.
+				wakes := was.GetKeepAfterAutomaticOnly() && (c.Flags().Changed("transient") || c.Flags().Changed("every"))
+				asked, _ := spec.ScheduleOf(schedule) // the coordinator explains an error
+				wakes = wakes && (asked.Every != spec.Never || asked.Transient != spec.Never)
+				if !asked.Keep.IsZero() && (wakes || !proto.Equal(keep, was.GetSchedule().GetKeep())) {
 					err := confirm(c.Context(), "after each checkpoint, the coordinator will permanently delete the checkpoints of cluster "+
 						args[0]+" that no --keep rule covers")
 					if err != nil {
@@ -182,7 +186,6 @@ the next start or restart on.
 				if schedule != nil {
 					cluster, err = conn.SetSchedule(c.Context(), &api.SetScheduleRequest{Cluster: args[0], Schedule: schedule})
 				}
-				asked, _ := spec.ScheduleOf(schedule)
 				got, _ := spec.ScheduleOf(cluster.GetSchedule().GetSchedule())
 				if err == nil && schedule != nil && (asked.Transient != got.Transient || asked.Trickle != got.Trickle) {
 					err = fault.New(fault.Mismatch, "the coordinator is too old for --transient and --trickle, and has ignored them")
