@@ -5,6 +5,7 @@ import (
 	"math"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -207,4 +208,17 @@ func TestState_ACoordinatorThatLosesItsMountIsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	want("the repository is gone", false)
+}
+
+func TestState_AFailingDutyStaysSoBetweenItsAttempts(t *testing.T) {
+	l, clock := newTimedRig(t, "n1")
+	w := newWitness(l)
+	w.scheduled("web", "{every: 10m}", "a")
+	heal := l.readOnly(syscall.EROFS)
+	w.awaitNext(clock, "two failures", func(s *api.ScheduleStatus) bool { return s.GetFailures() > 1 })
+	l.await("the duty fails", func() bool { return w.gauge("duty_failing", "checkpoints") == 1 })
+	heal()
+	w.awaitNext(clock, "the duty succeeds", func(*api.ScheduleStatus) bool {
+		return w.gauge("duty_failing", "checkpoints") == 0
+	})
 }

@@ -60,7 +60,8 @@ groups:
 
       - alert: FermataCheckpointOld
         expr: |
-          max by (cluster) (fermata_cluster_most_work_at_risk_seconds{level="stable"})
+          max by (cluster) (
+            fermata_cluster_most_work_at_risk_seconds{level="stable"} or fermata_cluster_work_at_risk_seconds{level="stable"})
             > scalar(fermata:work_at_risk:limit_seconds)
         for: 5m
         labels: {severity: warning}
@@ -121,7 +122,7 @@ groups:
       - alert: FermataRepositoryNotVerified
         expr: |
           time() - max(fermata_repository_verified_timestamp_seconds) > 8 * 86400
-            and time() - max(fermata_repository_created_timestamp_seconds) > 8 * 86400
+            unless time() - max(fermata_repository_created_timestamp_seconds) < 8 * 86400
         for: 1d
         labels: {severity: warning}
         annotations:

@@ -45,7 +45,9 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 		return now, w.Tiers.Announce(ctx, w.cluster)
 	}
 	leaves := len(c.Tier.Partners) > 0 && c.AtRest() && w.Term.Claimed(w.cluster) == ""
-	if !leaves && c.Tier.Draining.Epoch == 0 && (!c.Tier.Urgent || len(c.Tier.Kept) == 0) {
+	// The nodes of a cluster that has finished may soon be switched off. A job decides itself what it needs.
+	urgent := len(c.Tier.Kept) > 0 && (c.Tier.Urgent || c.Job.ID == "" && w.finished(c))
+	if !leaves && c.Tier.Draining.Epoch == 0 && !urgent {
 		return time.Time{}, nil
 	}
 	if done := c.Checkpoints; done.Failures > 0 {

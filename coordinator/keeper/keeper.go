@@ -99,7 +99,7 @@ const (
 
 var duties = []role{
 	{checkpointDuty, turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
-		return (&watch{Keeper: k, cluster: cluster}).look
+		return (&watch{Keeper: k, cluster: cluster}).do
 	}},
 	{recoveryDuty, time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&supervisor{Keeper: k, cluster: cluster}).look
@@ -228,8 +228,8 @@ func (k *Keeper) serve(d role, at post, waker chan struct{}) {
 	do := func(ctx context.Context) (time.Time, error) {
 		next, err := look(ctx)
 		switch {
-		case err == nil:
-			return next, nil
+		case err == nil, duty.IsLasting(err):
+			return next, err
 		case !errors.Is(err, duty.ErrDone) && !errors.Is(err, store.ErrNotFound):
 			return time.Time{}, err // it is tried again after d.retry, whatever is due later
 		case k.forget(at, waker):

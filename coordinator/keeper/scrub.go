@@ -53,10 +53,15 @@ func (k *Keeper) Verify(v Verification, a *archive.Archive) {
 			inPeriod := op.GetBegunUnixNs() >= begins.UnixNano() && op.GetBegunUnixNs() < next.UnixNano()
 			return op.GetKind() == history.Scrub && inPeriod && op.GetState() != api.OperationState_OPERATION_STATE_CANCELLED
 		})
-		if err != nil {
+		switch parts := max(v.Parts, 1); {
+		case err != nil:
 			return k.Clock.Now().Add(turnRetry), err
-		} else if parts := max(v.Parts, 1); len(done) == 0 {
-			err = k.scrub(a, int(period%int64(parts))+1, parts)
+		case len(done) == 0:
+			if err = k.scrub(a, int(period%int64(parts))+1, parts); fault.ClassOf(err) == fault.Aborted {
+				err = nil // an operator has cancelled it
+			}
+		case done[len(done)-1].GetKind() == history.Scrub+history.Failed: // under an earlier leader
+			err = errors.New(done[len(done)-1].GetText())
 		}
 		return next, err
 	}

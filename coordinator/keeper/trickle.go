@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"fermata/coordinator/spec"
@@ -17,10 +18,13 @@ type Trickles interface {
 var trickleDuty = role{"trickle", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 	tend := k.Trickles.For(cluster)
 	return func(ctx context.Context) (time.Time, error) {
-		if c, err := k.Store.Cluster(ctx, cluster); err == nil && k.finished(c) {
-			return k.Clock.Now().Add(idle), nil // its stop or restart wakes us
+		next, err := tend(ctx)
+		if err != nil && !errors.Is(err, store.ErrNotFound) {
+			if c, unread := k.Store.Cluster(ctx, cluster); unread == nil && k.finished(c) {
+				return k.Clock.Now().Add(idle), nil // there is no memory to store
+			}
 		}
-		return tend(ctx)
+		return next, err
 	}
 }}
 

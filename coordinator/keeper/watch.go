@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -28,6 +29,8 @@ type watch struct {
 	old         bool      // a checkpoint was taken, and old ones have not been deleted since
 	deleteAt    time.Time // when old ones may be deleted
 	refused     time.Time // since when their deletion has waited for its turn; zero: it does not
+	undeleted   error     // why their latest deletion has failed
+	trouble     error     // what the latest look has found to be failing
 }
 
 // What can go wrong besides a checkpoint that fails.
@@ -35,6 +38,12 @@ const (
 	missed    = "automatic checkpoint missed" // none could be begun for a whole interval
 	undeleted = "cannot delete old checkpoints"
 )
+
+// do is look as a duty, which also fails while the failures last that look only records.
+func (w *watch) do(ctx context.Context) (time.Time, error) {
+	next, err := w.look(ctx)
+	return next, cmp.Or(err, duty.Lasting(w.trouble))
+}
 
 // look does one thing that is due, and returns when to look again. After an error, that is after
 // a pause.
@@ -52,9 +61,13 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		})
 	}
 	s, err := spec.Stored(c.Name, c.Spec)
-	if err != nil {
-		w.Logger.Error("no automatic checkpoints of a cluster whose record is damaged", "cluster", w.cluster, "error", err)
+	if w.trouble = err; err != nil {
 		return now.Add(idle), nil
+	}
+	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !w.finished(c) {
+		if w.trouble = w.undeleted; c.Checkpoints.Failures > 0 {
+			w.trouble = errors.New(c.Checkpoints.Reason)
+		}
 	}
 	plan := s.Policies.Checkpoint
 	w.follow(c, plan, now)
@@ -68,7 +81,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		return next, err
 	}
 	every := schedule.IntervalOf(plan, c, now)
-	if len(c.Tier.Kept) == 0 && w.finished(c) { // its last transient checkpoint is still drained on schedule
+	if w.finished(c) {
 		if err := w.forgive(ctx, c); err != nil {
 			return next, err
 		}
@@ -164,7 +177,7 @@ func (w *watch) deleteOld(ctx context.Context, c store.Cluster, plan spec.Schedu
 		return w.note(ctx, undeleted, text.OneLine(err))
 	}
 	w.old, w.deleteAt, w.refused = false, time.Time{}, time.Time{}
-	if err != nil {
+	if w.undeleted = err; err != nil {
 		return w.note(ctx, undeleted, text.OneLine(err))
 	}
 	return nil

@@ -121,6 +121,9 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 	}
 	groups := map[string]*group{}
 	for _, c := range records {
+		if plans[c.Name].unreadable { // as on the command line
+			c.State, c.Desired = api.ClusterState_CLUSTER_STATE_BROKEN, api.ClusterState_CLUSTER_STATE_RUNNING
+		}
 		standing := heard.Standing(c)
 		states[standing.State]++
 		label := c.Name
@@ -175,6 +178,8 @@ type schedules struct {
 type plan struct {
 	spec     []byte
 	schedule spec.Schedule
+
+	unreadable bool
 }
 
 // of returns the plans of the clusters that should run. A damaged specification has no schedule.
@@ -190,7 +195,8 @@ func (s *schedules) of(records []store.Cluster) map[string]plan {
 		p := last[c.Name]
 		if !bytes.Equal(p.spec, c.Spec) {
 			p = plan{spec: c.Spec}
-			if decoded, err := spec.Stored(c.Name, c.Spec); err == nil {
+			decoded, err := spec.Stored(c.Name, c.Spec)
+			if p.unreadable = err != nil; err == nil {
 				p.schedule = decoded.Policies.Checkpoint
 			}
 		}

@@ -104,3 +104,14 @@ func TestClusters_HaveAnAgeForEachLevelAndShowDrainsAfterTheirStop(t *testing.T)
 	wantSeries(t, c, undrained, `{cluster="a"} 700`, `{cluster="stopped"} 700`)
 	wantSeries(t, c, stuck, `{cluster="a"} 0`, `{cluster="stopped"} 1`)
 }
+
+func TestClusters_FailWithoutTheirGuestsOrTheirSpecification(t *testing.T) {
+	vanished, damaged := running("vanished", "never", 0), running("damaged", "never", 0)
+	vanished.Assignments, damaged.Spec = map[string]string{"g": "reinstalled"}, []byte("{")
+	heard := []inventory.Report{{Node: &api.NodeInfo{Name: "reinstalled"}, Heard: now}}
+	records := []store.Cluster{vanished, damaged}
+	c := prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
+		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), heard, now)
+	})
+	wantSeries(t, c, down, `{cluster="damaged",phase="ignored"} 1`, `{cluster="vanished",phase="ignored"} 1`)
+}

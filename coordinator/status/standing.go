@@ -2,6 +2,7 @@ package status
 
 import (
 	"errors"
+	"slices"
 
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/recovery"
@@ -48,12 +49,15 @@ func (h Heard) Standing(c store.Cluster) (s Standing) {
 		s.Failure = c.Recovery.Phase
 	case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
 	default:
-		if f, _ := recovery.Observe(c, inventory.Registered(its), h.lost); f.Causes != 0 {
+		f, sure := recovery.Observe(c, inventory.Registered(its), h.lost)
+		if f.Causes != 0 || !sure && slices.ContainsFunc(h.Guests(c), absent) {
 			s.Failure = store.Ignored
 		}
 	}
 	return s
 }
+
+func absent(g *api.GuestStatus) bool { return g.GetState() == api.GuestState_GUEST_STATE_ABSENT }
 
 func (h Heard) lost(node string) error {
 	if h.alive[node] == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/jonboulle/clockwork"
 
 	"fermata/coordinator/archive"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/schedule"
@@ -46,6 +47,7 @@ type trickle struct {
 
 	round  store.Trickle // as in the record, which may be deleted with its cluster
 	looked time.Time
+	failed error // of the pass at that time
 }
 
 func (t *trickle) tend(ctx context.Context) (next time.Time, err error) {
@@ -68,12 +70,13 @@ func (t *trickle) tend(ctx context.Context) (next time.Time, err error) {
 	now := t.Clock.Now()
 	every, left := schedule.TrickleLooks(s.Policies.Checkpoint, c, now)
 	if next = t.looked.Add(every); now.Before(next) {
-		return next, nil
+		return next, duty.Lasting(t.failed)
 	}
 	t.looked, next = now, now.Add(every)
 	if err = t.pass(ctx, c, left, next); errors.Is(err, rounds.ErrNotIdle) {
-		return next, nil
+		return next, duty.Lasting(t.failed)
 	}
+	t.failed = err
 	return next, err
 }
 

@@ -53,7 +53,7 @@ func TestLong_Monitoring_EachAlertFires(t *testing.T) {
 	p.await("count(fermata_ready == 1) == 3")
 	p.await("fermata_repository_verified_timestamp_seconds == 0")
 	p.await(`min_over_time(fermata_leader[5s]) == 1 and count_over_time(fermata_leader[5s]) > 2`) // rules have seen it
-	if firing := p.firing(); firing["RepositoryNotVerified"] != "" {
+	if firing := p.firing(); firing["RepositoryNotVerified"]+firing["DutyFailing"] != "" {
 		t.Errorf("a new site raises %v", firing)
 	}
 	r.inMounts("touch", "-d", "9 days ago", filepath.Join(small, "repository", "fermata-repository"))

@@ -32,6 +32,20 @@ type Duty struct {
 	Clock clockwork.Clock       // of next; default: the system's
 }
 
+// Lasting marks the failure of a duty that has planned its next attempt itself, or has other work meanwhile. The duty
+// counts as failing, but pauses as after a success. Lasting(nil) is nil.
+func Lasting(err error) error {
+	if err == nil {
+		return nil
+	}
+	return lasting{err}
+}
+
+type lasting struct{ error }
+
+// IsLasting reports whether err comes from Lasting.
+func IsLasting(err error) bool { return errors.As(err, new(lasting)) }
+
 // Every returns the function Do for work with a fixed pause, by the system's clock.
 func Every(pause time.Duration, work func(context.Context) error) func(context.Context) (time.Time, error) {
 	return func(ctx context.Context) (time.Time, error) {
@@ -98,6 +112,9 @@ func (r *Roster) Serve(ctx context.Context, d Duty) {
 		case err == nil:
 			s.succeeded()
 			s.sleep(ctx, d.Clock.Until(next), d.Wake)
+		case IsLasting(err):
+			s.failed(err)
+			s.sleep(ctx, d.Clock.Until(next), d.Wake)
 		default: // the end of our own work must not wake us before the work that we gave way to begins
 			s.failed(err)
 			s.sleep(ctx, max(d.Retry, d.Clock.Until(next)), nil)
@@ -126,7 +143,7 @@ func (s *service) failed(err error) {
 	case busy:
 		s.Log.Info("automatic work waits for its turn", "work", s.Name, "reason", err)
 	default:
-		s.Log.Warn("automatic work needs attention, and is tried again", "work", s.Name, "error", err)
+		s.Log.Warn("automatic work needs attention", "work", s.Name, "error", err)
 	}
 	s.logged = err.Error()
 }

@@ -37,7 +37,8 @@ func TestRoster_KnowsSuccessesAndFailures(t *testing.T) {
 			{result: busy, at: 181 * time.Minute, failing: 1, wakes: true},
 			{result: nil, at: 241 * time.Minute, succeeded: 241 * time.Minute},
 			{result: full, at: 241 * time.Minute, succeeded: 241 * time.Minute, failing: 1},
-			{result: duty.ErrDone, at: 301 * time.Minute, succeeded: 241 * time.Minute},
+			{result: duty.Lasting(full), at: 301 * time.Minute, succeeded: 241 * time.Minute, failing: 1},
+			{result: duty.ErrDone, at: 302 * time.Minute, succeeded: 241 * time.Minute},
 		} {
 			results <- step.result
 			synctest.Wait()
