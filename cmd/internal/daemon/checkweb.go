@@ -3,14 +3,17 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"fermata/cmd/internal/config"
 	"fermata/protocol/identity"
 	"fermata/protocol/text"
+	"fermata/protocol/typed"
 )
 
 // web checks web.listen, if it is set.
@@ -46,15 +49,34 @@ func pageURL(ctx context.Context, f config.Coordinator, id *identity.Identity) (
 	if own.Addr().IsUnspecified() {
 		listen = "HOST"
 	}
-	issue := text.Command("fermata", "certs", "issue", "--role", "coordinator", "--name", id.Peer().Name,
-		"--host", strings.Join(append(certified, listen), ","),
-		"--out", strings.TrimSuffix(string(f.Certificate), ".crt"), "--replace")
-	remedy := "add the host that browsers use: " + issue + "; for a standby, use fermata init bundle --standby --host"
+	remedy := "add the host that browsers use: " + reissue(f.Files(), id.Peer().Name, append(certified, listen)) +
+		"; for a standby, use fermata init bundle --standby --host"
 	return f.Web.Listen, warning{problem(remedy,
-		"%s has no host that leads to %s, so the page refuses browsers there", f.Certificate, f.Web.Listen)}
+		"%s has no host that leads to %s from this machine, so the page may refuse browsers there",
+		f.Certificate, f.Web.Listen)}
 }
 
-// leadsTo reports whether connections to host:port arrive at a listener of this machine.
+// reissue says how to replace a coordinator's certificate by one for these hosts, from the same authority.
+func reissue(files identity.Files, name string, hosts []string) string {
+	for _, path := range []*string{&files.Cert, &files.Key, &files.CA} {
+		if abs, err := typed.Abs(*path); err == nil { // the reader may be in another directory
+			*path = abs
+		}
+	}
+	authority := filepath.Dir(files.CA)
+	if filepath.Base(files.CA) != identity.CACertFile { // a copy, beside which another authority may be
+		authority = "AUTHORITY_DIR"
+	}
+	issue := text.Command("fermata", "certs", "issue", "--dir", authority, "--role", "coordinator", "--name", name,
+		"--host", strings.Join(hosts, ","))
+	if prefix, isCrt := strings.CutSuffix(files.Cert, ".crt"); isCrt && files.Key == prefix+".key" {
+		return issue + " --out " + text.Command(prefix) + " --replace"
+	}
+	return fmt.Sprintf("%s --out new, then replace %s with new.crt and %s with new.key",
+		issue, text.Command(files.Cert), text.Command(files.Key))
+}
+
+// leadsTo reports whether this machine's connections to host:port arrive at one of its listeners.
 func leadsTo(ctx context.Context, hostPort string, listener netip.AddrPort) bool {
 	at, err := resolve(ctx, hostPort)
 	switch {
@@ -63,6 +85,5 @@ func leadsTo(ctx context.Context, hostPort string, listener netip.AddrPort) bool
 	case listener.Addr().IsUnspecified():
 		return isLocal(at.Addr())
 	}
-	// A machine may resolve its own name to loopback, and others to its real address.
-	return at == listener || at.Addr().IsLoopback() && isName(hostPort) && !listener.Addr().IsLoopback()
+	return at == listener
 }
