@@ -45,7 +45,8 @@ cannot work on this machine. This changes nothing, and works while the daemon
 runs. If a check is marked fail!, the exit status is 2 (invalid).
 
 A start makes these checks, too, without waiting for them. It logs a warning
-for each problem that does not end the daemon.`
+for each problem that does not end the daemon. The repository and the tier are
+checked as soon as the repository can be opened.`
 	c.Example += "\n  fermata " + c.Name() + " --check"
 	start := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {

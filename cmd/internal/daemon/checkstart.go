@@ -3,15 +3,19 @@ package daemon
 import (
 	"context"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/doctor"
 	"fermata/coordinator"
+	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/nodeagent"
 	"fermata/protocol/identity"
+	"fermata/protocol/wait"
 )
 
 // startCheck is a part of --check that a daemon runs while it starts.
@@ -65,33 +69,30 @@ func (c *checks) warn(log hclog.Logger) {
 
 // agentStartChecks returns the checks for the start of an agent. It makes cfg pass the repository's key on to them.
 func agentStartChecks(f config.Agent, cfg *nodeagent.Config) []startCheck {
-	load, loaded := cfg.RepositoryKey, make(chan *seal.Key, 1)
+	own := *cfg
+	var latest atomic.Pointer[seal.Key] // the agent loads it again until the repository opens
 	cfg.RepositoryKey = func(ctx context.Context) (*seal.Key, error) {
-		key, err := load(ctx)
+		key, err := own.RepositoryKey(ctx)
 		if err == nil {
-			select {
-			case loaded <- key:
-			default: // the agent tries again until the repository is there
-			}
+			latest.Store(key)
 		}
 		return key, err
 	}
-	own := *cfg
+	repo := func() repository.Config {
+		withKey := own.Repository
+		withKey.Key = latest.Load()
+		return withKey
+	}
 	return []startCheck{
 		func(_ context.Context, c *checks) { c.ownKey(own.Identity) },
-		func(ctx context.Context, c *checks) {
-			repo := own.Repository
-			select {
-			case repo.Key = <-loaded:
-				c.repository(ctx, repo, config.Key{}, installationOf(own.Identity))
-			case <-ctx.Done():
-			}
-		},
+		onceOpen(repo, func(ctx context.Context, c *checks) {
+			c.repository(ctx, repo(), config.Key{}, installationOf(own.Identity))
+		}),
 		func(ctx context.Context, c *checks) { c.agentAddresses(ctx, f, listens) },
 		func(_ context.Context, c *checks) { c.hasCoordinators(f) },
 		func(_ context.Context, c *checks) { c.agentDirectories(f) },
 		func(_ context.Context, c *checks) { c.memory(f, own.Overdrafts()) },
-		func(_ context.Context, c *checks) { c.tier(f) },
+		onceOpen(repo, func(_ context.Context, c *checks) { c.tier(f) }),
 		func(_ context.Context, c *checks) { c.qemuUser(f) },
 		func(_ context.Context, c *checks) { c.bridges(f.Bridges) },
 	}
@@ -102,7 +103,8 @@ func coordinatorStartChecks(f config.Coordinator, cfg coordinator.Config) []star
 	return []startCheck{
 		func(_ context.Context, c *checks) { c.ownKey(cfg.Identity) },
 		// A coordinator refuses the repository of another installation by itself.
-		func(ctx context.Context, c *checks) { c.repository(ctx, cfg.Repository, config.Key{}, "") },
+		onceOpen(func() repository.Config { return cfg.Repository },
+			func(ctx context.Context, c *checks) { c.repository(ctx, cfg.Repository, config.Key{}, "") }),
 		func(ctx context.Context, c *checks) { c.coordinatorAddresses(ctx, f, listens) },
 		func(ctx context.Context, c *checks) { c.web(ctx, f, cfg.Identity, listens) },
 		func(_ context.Context, c *checks) {
@@ -113,6 +115,20 @@ func coordinatorStartChecks(f config.Coordinator, cfg coordinator.Config) []star
 			}
 		},
 		func(_ context.Context, c *checks) { c.commands(f) },
+	}
+}
+
+// onceOpen delays a check until the repository can be opened. Its file system may be mounted late, or the first
+// coordinator may be about to create it. A daemon that cannot open it says so itself.
+func onceOpen(repo func() repository.Config, check startCheck) startCheck {
+	return func(ctx context.Context, c *checks) {
+		err := wait.Backoff(ctx, 100*time.Millisecond, 10*time.Second, func() (bool, error) {
+			_, err := repository.Open(ctx, repo())
+			return err == nil, nil
+		})
+		if err == nil {
+			check(ctx, c)
+		}
 	}
 }
 

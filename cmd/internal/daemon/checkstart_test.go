@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -99,19 +101,20 @@ func settingsFile[T config.Agent | config.Coordinator](t *testing.T, dir, text s
 func TestCoordinatorStartChecks_FindWhatCheckFindsButNotTheOwnPort(t *testing.T) {
 	own, _ := coordinatorFor(t, "127.0.0.1")
 	dir := filepath.Dir(string(own.Key))
-	if err := os.Chmod(string(own.Key), 0o644); err != nil {
+	_, err := repository.Create(t.Context(), repository.Config{Dir: dir + "/repo"})
+	if err := errors.Join(err, os.Chmod(string(own.Key), 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	path, f := settingsFile[config.Coordinator](t, dir, "{listen: '"+takenPort(t)+"', web: {listen: '127.0.0.2:0'}, "+
-		"certificate: DIR/c.crt, key: DIR/c.key, ca: DIR/ca.crt, repository: DIR/none, "+
+		"certificate: DIR/c.crt, key: DIR/c.key, ca: DIR/ca.crt, repository: DIR/repo, "+
 		"etcd: {embedded: DIR/c.crt/etcd}, fence: {command: [DIR/power-off]}}")
 	cfg, err := coordinatorConfig(t.Context(), f, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := wantLikeCheck(t, coordinatorStartChecks(f, cfg), CheckCoordinator(t.Context(), path), "settings", "addresses")
-	if len(got) != 5 || !strings.Contains(got["commands"], "power-off") {
-		t.Errorf("want problems of certificate, repository, web, etcd and commands: %q", got)
+	if len(got) != 4 || !strings.Contains(got["commands"], "power-off") {
+		t.Errorf("want problems of certificate, web, etcd and commands: %q", got)
 	}
 }
 
@@ -145,4 +148,46 @@ func TestAgentStartChecks_FindWhatCheckFindsWithTheAgentsKey(t *testing.T) {
 			t.Errorf("no problem of %s in %q", name, got)
 		}
 	}
+}
+
+func TestStartChecks_OnlyThoseOfRepositoryAndTierWaitForTheRepository(t *testing.T) {
+	dir, log := t.TempDir(), hclog.NewNullLogger()
+	const common = "plaintext: true, listen: '127.0.0.1:0', repository: DIR/repo"
+	_, a := settingsFile[config.Agent](t, dir, "{"+common+", tier: {dir: DIR/tier, size_mib: 16}}")
+	_, c := settingsFile[config.Coordinator](t, dir, "{"+common+"}")
+	agent, agentErr := agentConfig(a, log)
+	head, headErr := coordinatorConfig(t.Context(), c, log)
+	all := append(agentStartChecks(a, &agent), coordinatorStartChecks(c, head)...)
+	_, keyErr := agent.RepositoryKey(t.Context())
+	if err := errors.Join(agentErr, headErr, keyErr); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		outcomes := make(chan checks, len(all))
+		for _, check := range all {
+			go func() {
+				var c checks
+				check(t.Context(), &c)
+				outcomes <- c
+			}()
+		}
+		madeInAnHour := func() (names []string) {
+			<-time.After(time.Hour)
+			for len(outcomes) > 0 {
+				for _, check := range <-outcomes {
+					names = append(names, check.Name)
+				}
+			}
+			return slices.Sorted(slices.Values(names))
+		}
+		if got := madeInAnHour(); slices.Contains(got, "repository") || slices.Contains(got, "tier") {
+			t.Errorf("without the repository: %q", got)
+		}
+		if _, err := repository.Create(t.Context(), head.Repository); err != nil {
+			t.Fatal(err)
+		}
+		if got := madeInAnHour(); !slices.Equal(got, []string{"repository", "repository", "tier"}) {
+			t.Errorf("with the repository: %q", got)
+		}
+	})
 }
