@@ -25,6 +25,7 @@ import (
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
+	"fermata/protocol/typed"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/yama"
 )
@@ -170,7 +171,21 @@ func (c *checks) agentDirectories(f config.Agent) {
 			problems = append(problems, warning{fmt.Errorf("allowed_paths: %w", err)})
 		}
 	}
+	problems = append(problems, literal("memory_dir", f.MemoryDir), literal("tier.dir", f.Tier.Dir),
+		literal("jobs_dir", f.JobsDir), literal("cgroup", f.Cgroup))
 	c.add("directories", string(f.StateDir), problems...)
+}
+
+// literal warns of a variable in a directory that a reboot may remove. The settings accept it only while a file has
+// that very name.
+func literal(key string, dir config.Path) error {
+	part := typed.Unexpanded("", os.DevNull+"/"+string(dir)) // no file is below a device
+	if part == "" {
+		return nil
+	}
+	return warning{problem("write the path in full",
+		"%s: %s is not expanded in %s, so the agent will not start once a reboot has removed that directory",
+		key, part, dir)}
 }
 
 func (c *checks) memory(f config.Agent, overdrafts []error) {
@@ -226,6 +241,9 @@ func (c *checks) qemuUser(f config.Agent) {
 		c.add("qemu-user", "", err)
 	case os.Geteuid() != 0:
 		c.add("qemu-user", "", warning{problem("run the agent as root", "QEMU would run as user %d", os.Geteuid())})
+	case jail.UID == 0 && f.QEMUUser == "":
+		c.add("qemu-user", "", warning{problem("map the IDs of fermata-qemu, or else of nobody, into it",
+			"QEMU runs as root, because this user namespace has no user for it")})
 	case jail.UID == 0:
 		c.add("qemu-user", "", warning{problem("remove qemu_user", "QEMU runs as root, without confinement")})
 	default:
