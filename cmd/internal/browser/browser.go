@@ -16,7 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"mvdan.cc/sh/v3/shell"
+	"mvdan.cc/sh/v3/expand"
+	"mvdan.cc/sh/v3/syntax"
 )
 
 // startTime is the time within which the failure of a browser means that it has not shown the page.
@@ -57,9 +58,11 @@ func Show(ctx context.Context, getenv func(string) string, link string) error {
 
 // createPage creates a private file where the browser can read it. A snap, as Ubuntu's Firefox and Chromium are, has a
 // /tmp of its own, and sees only those files in the home directory that are not hidden. A user of snaps has ~/snap.
+// A TMPDIR outside /tmp is the user's own choice.
 func createPage(home string) (*os.File, error) {
 	const pattern = "fermata-ui-*.html"
-	if info, err := os.Stat(filepath.Join(home, "snap")); err == nil && info.IsDir() && filepath.IsAbs(home) {
+	inTmp := strings.HasPrefix(filepath.Clean(os.TempDir())+"/", "/tmp/")
+	if info, err := os.Stat(filepath.Join(home, "snap")); err == nil && info.IsDir() && filepath.IsAbs(home) && inTmp {
 		if f, err := os.CreateTemp(home, pattern); err == nil {
 			return f, nil
 		}
@@ -100,7 +103,7 @@ func command(entry, file string, getenv func(string) string) ([]string, error) {
 	if isProgram(entry) {
 		return []string{entry, file}, nil
 	}
-	args, err := shell.Fields(entry, getenv)
+	args, err := fields(entry, getenv)
 	switch {
 	case err != nil:
 		return nil, err
@@ -116,6 +119,19 @@ func command(entry, file string, getenv func(string) string) ([]string, error) {
 		args[i] = strings.ReplaceAll(args[i], "%s", (&url.URL{Scheme: "file", Path: file}).String())
 	}
 	return args, nil
+}
+
+// fields splits and expands words as a POSIX shell does, but runs no command. Package expand panics on some forms of
+// Bash, such as <(command).
+func fields(line string, getenv func(string) string) ([]string, error) {
+	var words []*syntax.Word
+	for word, err := range syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).WordsSeq(strings.NewReader(line)) {
+		if err != nil {
+			return nil, err
+		}
+		words = append(words, word)
+	}
+	return expand.Fields(&expand.Config{Env: expand.FuncEnviron(getenv)}, words...)
 }
 
 func isProgram(name string) bool {

@@ -23,13 +23,14 @@ func show(t *testing.T, setting string, snaps bool) string {
 	script := []byte("#!/bin/sh\n(IFS='|'; echo \"$*\") >" + dir + "/called\n")
 	err := errors.Join(os.WriteFile(dir+"/b", script, 0o700), os.WriteFile(dir+"/my b:1", script, 0o700),
 		os.Mkdir(dir+"/tmp", 0o700))
+	t.Setenv("TMPDIR", dir+"/tmp")
 	if snaps {
+		t.Setenv("TMPDIR", "/tmp/user/1000")
 		err = errors.Join(err, os.Mkdir(dir+"/snap", 0o700))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv("TMPDIR", dir+"/tmp")
 	env := map[string]string{"BROWSER": strings.ReplaceAll(setting, "DIR", dir), "HOME": dir}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -75,6 +76,29 @@ func TestShow_ReadsTheFormsOfBrowser(t *testing.T) {
 func TestShow_PutsThePageWhereASnapCanReadIt(t *testing.T) {
 	if got := show(t, "DIR/b", true); got != "DIR/PAGE" {
 		t.Errorf("got %s", got)
+	}
+}
+
+func TestCreatePage_PrefersAChosenDirectoryOutsideTmp(t *testing.T) {
+	const chosen = "/proc/self/cwd" // wherever the test's directories are
+	home := t.TempDir()
+	t.Chdir(t.TempDir())
+	t.Setenv("TMPDIR", chosen)
+	mkdirErr := os.Mkdir(home+"/snap", 0o700)
+	f, err := createPage(home)
+	if err := errors.Join(mkdirErr, err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if filepath.Dir(f.Name()) != chosen {
+		t.Errorf("got %s", f.Name())
+	}
+}
+
+func TestCommand_RefusesWhatOnlyAShellCanDo(t *testing.T) {
+	for _, entry := range []string{"b <(x)", "b a>(x)", "b ${NONE-<(x)}$(x)", "b ${HOME@Z}", "b `x`"} {
+		if args, err := command(entry, "page", func(string) string { return "" }); err == nil {
+			t.Errorf("%s: got %q", entry, args)
+		}
 	}
 }
 

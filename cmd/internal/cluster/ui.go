@@ -32,8 +32,8 @@ BROWSER may list several commands with colons between them; the first that
 works is used. In their arguments, %s stands for the page.
 
 The browser gets a private file that leads to the link. The file is in TMPDIR
-or /tmp, or in your home directory if you use snaps. If a confined browser
-cannot read it, paste the printed link.
+or /tmp. If you use snaps, your home directory takes the place of /tmp. If a
+confined browser cannot read the file, paste the printed link.
 
 If the browser is on another machine, choose a port and forward it with ssh -L.`,
 		Example: `  fermata ui
