@@ -51,6 +51,7 @@ func TestBundle_KeepsTheHeadsOwnSettingsFromOthers(t *testing.T) {
 	said := strings.Join(must(b.create(t.Context(), []string{"n[2-3]"}))(t).Warnings, "\n")
 	for _, want := range []string{
 		"metrics.listen is not 192.0.2.1:7491, but on all addresses", "tier.failure_group, agent_mib, forward_address;",
+		"lack the coordinators unix:/c, localhost:7410,",
 	} {
 		if strings.Count(said, want) != 1 {
 			t.Errorf("want %q once:\n%s", want, said)
@@ -73,5 +74,19 @@ func TestTransfer_Translate(t *testing.T) {
 		if got := (transfer{head: "192.0.2.1", node: c.node}).translate(c.key, c.value); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
+	}
+}
+
+func TestJoin_WarnsOfTheTracesCAThatItHasNotWritten(t *testing.T) {
+	h := headWithEtcd(t)
+	for name, ca := range map[string]string{agentYAML: "/etc/fermata/ca.crt", coordinatorYAML: "/no/ca.crt"} {
+		text := contents(t, h.dir)[name] + "traces: {endpoint: 'https://o:1', ca: " + ca + "}\n"
+		check(t, os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o644))
+	}
+	j := joiner{dir: t.TempDir(), network: h.network}
+	joined := must(j.join(bundleOf(t, bundler{dir: h.dir, standby: true, address: "192.0.2.2"}, "head2")))(t)
+	said := strings.Join(joined.Warnings, "\n")
+	if strings.Count(said, "traces.ca") != 1 || !strings.Contains(said, "/no/ca.crt of traces.ca in coordinator.yaml") {
+		t.Errorf("warnings %q", joined.Warnings)
 	}
 }

@@ -245,6 +245,12 @@ func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []stri
 	c := cargo{files: files, way: transfer{node: node.Address}}
 	c.way.head, _, _ = net.SplitHostPort(cmp.Or(b.head.Advertise, b.head.Listen)) // the agent reports a malformed one
 	coordinators, roles := c.way.coordinators(b.head.Coordinators), []identity.Role{identity.RoleAgent}
+	isKept := func(at string) bool { return slices.Contains(coordinators, at) }
+	if dropped := slices.DeleteFunc(slices.Clone(b.head.Coordinators), isKept); len(dropped) > 0 {
+		c.notes = append(c.notes, fmt.Sprintf(
+			"the bundle's %s and %s lack the coordinators %s, which only the head node can reach",
+			agentYAML, operatorYAML, strings.Join(dropped, ", ")))
+	}
 	agent := c.read(filepath.Join(b.dir, agentYAML), config.PerMachine[config.Agent]())
 	agent.setNode(node.Name, node.Address)
 	agent.setCertificate(remote.ConfigDir, identity.RoleAgent)

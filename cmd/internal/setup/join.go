@@ -180,12 +180,12 @@ func (j joiner) join(files []file) (_ result, err error) {
 	r := result{Name: agent.get("name").Value, Repository: agent.get("repository").Value, Dir: j.dir, Next: []string{}}
 	r.Address, _, _ = net.SplitHostPort(agent.get("advertise").Value) // the agent reports a malformed one
 	r.Files = namesOf(files)
+	bundled := files
 	if j.renew {
 		r.Warnings = j.lostHosts(files)
 		files, err = j.renewed(files)
 		r.Files = namesOf(files)
 	} else {
-		r.Warnings = j.warnings(r, agent)
 		r.Next = startCommands(j.dir, "agent")
 		if contentOf(files, coordinatorYAML) != nil {
 			r.Next = startCommands(j.dir, "coordinator", "agent")
@@ -199,10 +199,17 @@ func (j joiner) join(files []file) (_ result, err error) {
 	if err != nil {
 		return r, err
 	}
-	return r, errors.Join(d.write(files, j.renew), d.Close())
+	if err := errors.Join(d.write(files, j.renew), d.Close()); err != nil {
+		return r, err
+	}
+	if !j.renew {
+		r.Warnings = j.warnings(r, bundled)
+	}
+	return r, nil
 }
 
-func (j joiner) warnings(r result, agent settings) []string {
+// warnings says what this machine still lacks after the files of a bundle have been written.
+func (j joiner) warnings(r result, files []file) []string {
 	warnings := []string{}
 	if ip, err := netip.ParseAddr(r.Address); err == nil && !j.network.isLocal(ip) {
 		warnings = append(warnings, fmt.Sprintf(
@@ -211,9 +218,15 @@ func (j joiner) warnings(r result, agent settings) []string {
 	if _, err := os.Stat(r.Repository); err != nil {
 		warnings = append(warnings, fmt.Sprintf("this machine lacks the repository %s; mount it", r.Repository))
 	}
-	if ca := (settings{agent.get("traces")}).get("ca").Value; ca != "" {
-		if _, err := os.Stat(ca); err != nil {
-			warnings = append(warnings, fmt.Sprintf("this machine lacks %s of traces.ca; copy it here", ca))
+	for _, name := range []string{agentYAML, coordinatorYAML} {
+		s, err := parseSettings(file{name, contentOf(files, name)})
+		if err != nil {
+			continue // only a standby has both, and a daemon reports a malformed one
+		}
+		s.move(remote.ConfigDir, j.dir)
+		ca := settings{s.get("traces")}.get("ca").Value
+		if _, err := os.Stat(ca); ca != "" && err != nil {
+			warnings = append(warnings, fmt.Sprintf("this machine lacks %s of traces.ca in %s; copy it here", ca, name))
 		}
 	}
 	return warnings
