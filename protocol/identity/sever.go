@@ -12,6 +12,10 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
+// hearingTime is how long a caller that was revoked before it connected stays connected. gRPC connects for a call, so
+// that call is refused with the reason well within this time.
+const hearingTime = 2 * time.Second
+
 // severingCredentials closes a connection within two seconds after the certificate at its other end is revoked. That
 // also ends calls that neither send nor receive, such as an idle login.
 type severingCredentials struct {
@@ -22,11 +26,16 @@ type severingCredentials struct {
 // ServerHandshake implements credentials.TransportCredentials.
 func (c severingCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := c.TransportCredentials.ServerHandshake(raw)
-	// A caller that is revoked already can begin no call. It stays connected to hear why.
-	if err == nil && c.id.CheckRevoked(chainOf(info)...) == nil {
-		conn = c.id.watch(conn, raw, chainOf(info))
+	if err != nil {
+		return conn, info, err
 	}
-	return conn, info, err
+	// A caller that is revoked already can begin no call, and may stay to hear why. It must not stay for good: only
+	// with a new connection does it present a new certificate.
+	var spared time.Duration
+	if c.id.CheckRevoked(chainOf(info)...) != nil {
+		spared = hearingTime
+	}
+	return c.watched(conn, raw, info, spared), info, nil
 }
 
 // ClientHandshake implements credentials.TransportCredentials.
@@ -34,7 +43,7 @@ func (c severingCredentials) ClientHandshake(ctx context.Context, authority stri
 ) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := c.TransportCredentials.ClientHandshake(ctx, authority, raw)
 	if err == nil {
-		conn = c.id.watch(conn, raw, chainOf(info))
+		conn = c.watched(conn, raw, info, 0)
 	}
 	return conn, info, err
 }
@@ -44,43 +53,66 @@ func (c severingCredentials) Clone() credentials.TransportCredentials {
 	return severingCredentials{c.TransportCredentials.Clone(), c.id}
 }
 
-// connections are the open connections of an Identity.
-type connections struct {
-	mu    sync.Mutex
-	all   map[*watchedConn]bool // guarded by mu
-	timer *time.Timer           // runs while there are any; guarded by mu
+func (c severingCredentials) watched(conn, raw net.Conn, info credentials.AuthInfo, spared time.Duration) net.Conn {
+	// Closing raw does not wait for the other end. gRPC notices it, and closes conn.
+	end := func() { _ = raw.Close() }
+	return &watchedConn{conn, c.id.watch(&connection{chainOf(info), time.Now().Add(spared), end})}
 }
 
 type watchedConn struct {
 	net.Conn
-	raw   net.Conn // closing it does not wait for the other end
-	chain []*x509.Certificate
-	in    *connections
+	release func()
 }
 
 // Close implements net.Conn.
 func (c *watchedConn) Close() error {
-	c.in.mu.Lock()
-	if delete(c.in.all, c); len(c.in.all) == 0 {
-		c.in.timer.Stop()
-	}
-	c.in.mu.Unlock()
+	c.release()
 	return c.Conn.Close()
 }
 
-func (i *Identity) watch(conn, raw net.Conn, chain []*x509.Certificate) net.Conn {
-	c := &watchedConn{Conn: conn, raw: raw, chain: chain, in: &i.open}
+// connections are the open connections of an Identity.
+type connections struct {
+	mu    sync.Mutex
+	all   map[*connection]bool // guarded by mu
+	timer *time.Timer          // runs while there are any; guarded by mu
+}
+
+// connection is immutable.
+type connection struct {
+	chain       []*x509.Certificate // of the other end
+	sparedUntil time.Time
+	end         func()
+}
+
+// AfterRevocation calls end once, within two seconds after i learns that a certificate of a chain is revoked. It is for
+// connections that gRPC does not carry. end must not block. The caller must call release when the connection has ended.
+func (i *Identity) AfterRevocation(chain []*x509.Certificate, end func()) (release func()) {
+	return i.watch(&connection{chain: chain, end: end})
+}
+
+func (i *Identity) watch(c *connection) (release func()) {
 	i.open.mu.Lock()
 	defer i.open.mu.Unlock()
 	if len(i.open.all) == 0 {
-		i.open.all, i.open.timer = map[*watchedConn]bool{}, time.AfterFunc(lookEvery, i.sever)
+		i.open.all, i.open.timer = map[*connection]bool{}, time.AfterFunc(lookEvery, i.sever)
 	}
 	i.open.all[c] = true
-	return c
+	return func() { i.open.remove(c) }
+}
+
+// remove reports whether c was still watched.
+func (o *connections) remove(c *connection) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	watched := o.all[c]
+	if delete(o.all, c); len(o.all) == 0 {
+		o.timer.Stop()
+	}
+	return watched
 }
 
 func (i *Identity) sever() {
-	list := i.Revocations()
+	list, now := i.Revocations(), time.Now()
 	i.open.mu.Lock()
 	all := slices.Collect(maps.Keys(i.open.all))
 	if len(all) > 0 {
@@ -88,8 +120,8 @@ func (i *Identity) sever() {
 	}
 	i.open.mu.Unlock()
 	for _, c := range all {
-		if list.Check(c.chain...) != nil {
-			_ = c.raw.Close() // gRPC notices it, and closes c
+		if now.After(c.sparedUntil) && list.Check(c.chain...) != nil && i.open.remove(c) {
+			c.end()
 		}
 	}
 }
