@@ -38,7 +38,7 @@ type Settings struct {
 	LogJSON    bool   `json:"log_json,omitempty"`
 	FrameBytes int64  `json:"frame_bytes"`
 
-	// Revocations is the agent's file with the revoked certificates, which get no new links. It may change, too.
+	// Revocations is the agent's file with the revoked certificates, which lose their links. It may change, too.
 	Revocations string `json:"revocations,omitempty"`
 }
 
@@ -77,6 +77,7 @@ func FabricConfig(node, incarnation string, l net.Listener, id *identity.Identit
 	if id != nil {
 		cfg.ServerTLS = id.Server(identity.RoleAgent)
 		cfg.ClientTLS = func(node string) *tls.Config { return id.Client(identity.RoleAgent, node) }
+		cfg.AfterRevocation = id.AfterRevocation
 		cfg.PeerName = func(cs tls.ConnectionState) (string, error) {
 			peer, err := identity.PeerOf(cs)
 			if err != nil {

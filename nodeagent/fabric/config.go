@@ -2,6 +2,7 @@ package fabric
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -56,6 +57,9 @@ type Config struct {
 	// ClientTLS returns the configuration for a connection to the named node. It must
 	// present this node's certificate and verify that the server is that node.
 	ClientTLS func(node string) *tls.Config
+	// AfterRevocation is given the peer's certificates of each connection, and calls end if
+	// one of them is revoked before release is called. Default: none ever is.
+	AfterRevocation func(chain []*x509.Certificate, end func()) (release func())
 	// Plaintext makes links use bare TCP. Anyone who reaches the listener can then
 	// claim any name.
 	Plaintext bool

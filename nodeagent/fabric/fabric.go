@@ -58,6 +58,7 @@ func New(cfg Config) (*Fabric, error) {
 		limits: port.Limits{QueueBytes: cfg.QueueBytes, HoldBytes: cfg.HoldBytes, LinkBytes: cfg.LinkBytes, StallTime: cfg.StallTime},
 		transport: link.Transport{
 			Node: cfg.Node, ServerTLS: cfg.ServerTLS, PeerName: cfg.PeerName, ClientTLS: cfg.ClientTLS,
+			AfterRevocation: cfg.AfterRevocation,
 		},
 		sentinel: port.NewSentinel(),
 		clusters: make(map[string]*cluster),

@@ -36,6 +36,8 @@ type Caller struct {
 	Name string // the node's name in its certificate; empty on bare TCP
 	conn net.Conn
 	node string // this node
+
+	transport *Transport
 }
 
 // Accept authenticates the node at the other end of a connection and reads its hello.
@@ -51,7 +53,7 @@ func (t *Transport) Accept(ctx context.Context, raw net.Conn) (*Caller, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Caller{Hello: h, Name: name, conn: conn, node: t.Node}, nil
+	return &Caller{Hello: h, Name: name, conn: conn, node: t.Node, transport: t}, nil
 }
 
 // TurnAway refuses the connection and waits until the peer has closed it. If this node closed it
@@ -262,6 +264,8 @@ func (r *Receiver) firstAnswer() []byte {
 // Preconditions: Enter was called with c.
 func (r *Receiver) Receive(ctx context.Context, c *Caller) error {
 	defer r.leave(c)
+	unwatch := c.transport.watch(c.conn)
+	defer unwatch()
 	select { // a semaphore could not wait for the end of the cluster as well
 	case r.turn <- struct{}{}:
 	case <-r.ended:

@@ -334,6 +334,8 @@ func (l *Sender) session(ctx context.Context) (up bool, err error) {
 	defer hangUp(conn)
 	release := context.AfterFunc(ctx, func() { hangUp(conn) })
 	defer release()
+	unwatch := l.cfg.Transport.watch(conn)
+	defer unwatch()
 	if err := l.resume(conn, address, last); err != nil {
 		return false, err
 	}

@@ -3,6 +3,7 @@ package link
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -32,6 +33,18 @@ type Transport struct {
 	ServerTLS *tls.Config
 	PeerName  func(tls.ConnectionState) (string, error)
 	ClientTLS func(node string) *tls.Config
+
+	AfterRevocation func(chain []*x509.Certificate, end func()) (release func()) // see fabric.Config; may be nil
+}
+
+// watch ends conn if the peer's certificate is revoked before release is called. For the link, that is a reset: if the
+// peer has another certificate, it continues without a loss.
+func (t *Transport) watch(conn net.Conn) (release func()) {
+	secure, ok := conn.(*tls.Conn)
+	if !ok || t.AfterRevocation == nil {
+		return func() {}
+	}
+	return t.AfterRevocation(secure.ConnectionState().PeerCertificates, func() { hangUp(conn) })
 }
 
 // dial connects to a peer and authenticates it.
