@@ -1,5 +1,5 @@
 # Prometheus for a site whose daemons have metrics.listen. Its certificate comes from
-#   fermata certs issue --role viewer --name prometheus --out /etc/prometheus/fermata
+#   fermata certs issue --role metrics --name prometheus --out /etc/prometheus/fermata
 # Let Prometheus read the key, and copy alerts.yml beside this file.
 
 global:

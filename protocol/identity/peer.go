@@ -23,13 +23,14 @@ const (
 	RoleCoordinator Role = "coordinator" // serves operators and agents, commands agents
 	RoleAgent       Role = "agent"       // serves one node; its name is the node's
 	RoleJob         Role = "job"         // a batch job: commands its own cluster; see Delegate
-	Viewer          Role = "viewer"      // a person or Prometheus: reads state, but no secrets
+	Viewer          Role = "viewer"      // a person: reads state, but no secrets
+	RoleMetrics     Role = "metrics"     // Prometheus or a probe: reads metrics and health, and makes no call
 )
 
 // valid reports whether r is one of the roles.
 func (r Role) valid() bool {
 	switch r {
-	case RoleOperator, RoleCoordinator, RoleAgent, RoleJob, Viewer:
+	case RoleOperator, RoleCoordinator, RoleAgent, RoleJob, Viewer, RoleMetrics:
 		return true
 	default:
 		return false
@@ -77,7 +78,7 @@ var nameForm = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])
 func (p Peer) Validate() error {
 	var errs []error
 	if !p.Role.valid() {
-		errs = append(errs, fmt.Errorf("role %q: want %s, %s, %s or %s", p.Role, Viewer, RoleOperator, RoleCoordinator, RoleAgent))
+		errs = append(errs, fmt.Errorf("role %q: want %s, %s, %s, %s or %s", p.Role, RoleMetrics, Viewer, RoleOperator, RoleCoordinator, RoleAgent))
 	}
 	if !nameForm.MatchString(p.Name) {
 		errs = append(errs, fmt.Errorf("name %q: want 1 to 63 letters, digits, dots, dashes or underscores, with a letter or digit at both ends", p.Name))

@@ -48,6 +48,18 @@ func TestViewer_OnlyReads(t *testing.T) {
 	}
 }
 
+func TestMetrics_MakesNoCall(t *testing.T) {
+	scraper := issued(t, authority(t), RoleMetrics, "prometheus").Peer()
+	services := api.File_fermata_proto.Services()
+	for s := range services.Len() {
+		service := services.Get(s)
+		for m := range service.Methods().Len() {
+			method := "/" + string(service.FullName()) + "/" + string(service.Methods().Get(m).Name())
+			wantError(t, ServiceRules().Allow(scraper, method), "metrics prometheus may not call")
+		}
+	}
+}
+
 func TestRevocation_EndsOpenConnectionsAtBothEnds(t *testing.T) {
 	t.Parallel()
 	ca := authority(t)

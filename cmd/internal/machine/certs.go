@@ -23,7 +23,7 @@ import (
 
 // certificate is the output of "certs init" and "certs issue".
 type certificate struct {
-	Role     string       `json:"role"` // authority, viewer, operator, coordinator or agent
+	Role     string       `json:"role"` // authority, metrics, viewer, operator, coordinator or agent
 	Name     string       `json:"name"`
 	CertFile string       `json:"cert_file"`
 	KeyFile  string       `json:"key_file"`
@@ -65,7 +65,10 @@ func newCertsCommand(op *verb.Operator) *cobra.Command {
 }
 
 // issuedRoles are the roles whose certificates the authority issues.
-var issuedRoles = []string{string(identity.Viewer), string(identity.RoleOperator), string(identity.RoleCoordinator), string(identity.RoleAgent)}
+var issuedRoles = []string{
+	string(identity.RoleMetrics), string(identity.Viewer), string(identity.RoleOperator),
+	string(identity.RoleCoordinator), string(identity.RoleAgent),
+}
 
 // certsDir returns the default of --dir, the directory of the authority.
 func certsDir(env *app.Env) string {
@@ -123,10 +126,13 @@ machine, and an agent's must have the name of its node.
 A viewer may read metrics, states, events, consoles and screens. A viewer
 cannot change anything, log in to guests, record frames or read specifications.
 
+The role metrics is for Prometheus and for probes. It reaches /metrics, /healthz
+and /readyz of the daemons, and nothing else.
+
 The command writes ROLE.crt or, for an agent, NAME.crt to the authority's
 directory, together with the key file (.key). Use --out to write to other files.`,
 		Example: `  fermata certs issue --role operator --name alice
-  fermata certs issue --role viewer --name prometheus
+  fermata certs issue --role metrics --name prometheus
   fermata certs issue --role coordinator --name head1
   fermata certs issue --role agent --name node1 --out /root/node1`,
 		Args: cobra.NoArgs,
@@ -155,7 +161,7 @@ directory, together with the key file (.key). Use --out to write to other files.
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", certsDir(env), "authority's `directory`")
-	c.Flags().StringVar(&role, "role", "", "`role`: viewer, operator, coordinator or agent")
+	c.Flags().StringVar(&role, "role", "", "`role` of the holder, as described above")
 	c.Flags().StringVar(&req.Name, "name", "", "`name` of the person, the machine or the node")
 	c.Flags().StringSliceVar(&req.Hosts, "host", nil, "additional host `names` and addresses of a server")
 	c.Flags().StringVar(&out, "out", "", "write PREFIX.crt and `PREFIX`.key")

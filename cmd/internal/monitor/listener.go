@@ -71,7 +71,7 @@ func (m *Monitor) serve(p *probe) (stop func(), err error) {
 	l = netutil.LimitListener(l, maxConnections)
 	handler, id := m.handler(p), m.cfg.Identity
 	if id != nil && !m.cfg.Listener.Plaintext {
-		l = tls.NewListener(l, id.Server(identity.Viewer, identity.RoleOperator))
+		l = tls.NewListener(l, id.Server(identity.RoleMetrics, identity.Viewer, identity.RoleOperator))
 	} else {
 		handler = onlyLoopback(handler)
 	}

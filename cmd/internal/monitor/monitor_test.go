@@ -123,6 +123,8 @@ func TestListener_AdmitsByRole(t *testing.T) {
 		metrics, profile int
 	}{
 		"operator":  {client(issue(identity.RoleOperator)), http.StatusOK, http.StatusOK},
+		"viewer":    {client(issue(identity.Viewer)), http.StatusOK, http.StatusForbidden},
+		"metrics":   {client(issue(identity.RoleMetrics)), http.StatusOK, http.StatusForbidden},
 		"agent":     {client(agent), 0, 0},
 		"anonymous": {anonymous, 0, 0},
 	} {
