@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"fermata/coordinator/store/etcdstore"
 	"fermata/protocol/address"
@@ -84,7 +85,8 @@ func (c *Coordinator) connectEtcd(ctx context.Context) (client *clientv3.Client,
 		client, err = clientv3.New(clientv3.Config{
 			Endpoints: slices.Clone(e.Endpoints), TLS: e.TLS, Username: e.Username, Password: e.Password,
 			DialTimeout: etcdDialTimeout, DialKeepAliveTime: etcdDialTimeout, DialKeepAliveTimeout: etcdDialTimeout,
-			Logger: zap.NewNop(), // errors are returned by the calls
+			DialOptions: []grpc.DialOption{grpc.WithNoProxy()}, // https_proxy is meant for the web
+			Logger:      zap.NewNop(),                          // errors are returned by the calls
 		})
 		if err == nil {
 			return true, nil

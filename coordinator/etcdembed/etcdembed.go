@@ -215,6 +215,7 @@ func (s *Server) connect(e *embed.Etcd) (*clientv3.Client, error) {
 	cfg := clientv3.Config{
 		Endpoints:   []string{s.endpoint(e)},
 		DialTimeout: dialTimeout,
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy()},
 		Logger:      zap.NewNop(), // the calls also return every error
 	}
 	if path, isUnix := strings.CutPrefix(s.cfg.listen(), "unix:"); isUnix {

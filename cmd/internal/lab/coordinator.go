@@ -110,9 +110,11 @@ func (l *lab) startEtcd(i int) (*daemon, error) {
 		members = append(members, filepath.Base(l.layout.etcdMember(m))+"="+etcdURL(portEtcdPeer, m))
 	}
 	client, peer := etcdURL(portEtcd, i), etcdURL(portEtcdPeer, i)
-	return start("etcd member "+filepath.Base(dir), nil, exec.Command(etcdProgram,
+	cmd := exec.Command(etcdProgram,
 		"--name", filepath.Base(dir), "--data-dir", filepath.Join(dir, "data"), "--logger", "zap", "--log-level", "warn",
 		"--listen-client-urls", client, "--advertise-client-urls", client,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","),
-	), filepath.Join(dir, "etcd.log"), filepath.Join(dir, "etcd.pid"))
+	)
+	cmd.Env = append(os.Environ(), "NO_PROXY=*") // members would call each other through http_proxy
+	return start("etcd member "+filepath.Base(dir), nil, cmd, filepath.Join(dir, "etcd.log"), filepath.Join(dir, "etcd.pid"))
 }
