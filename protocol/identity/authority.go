@@ -65,6 +65,10 @@ func createCA(dir string, validity time.Duration, now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("sign authority certificate: %w", err)
 	}
+	register := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	if err := writeFile(filepath.Join(dir, IssuedFile), register, 0o600); err != nil {
+		return err
+	}
 	return writePair(certFile, der, keyFile, key)
 }
 
@@ -173,6 +177,7 @@ func issue(caDir string, req Request, prefix string, now time.Time) (Files, erro
 	if err != nil {
 		return Files{}, err
 	}
+	enrol(caDir, der)
 	if err := writePair(files.Cert, der, files.Key, key); err != nil {
 		return Files{}, err
 	}

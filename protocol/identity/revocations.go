@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"math/big"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +52,7 @@ func timeOfIssue(cert *x509.Certificate) time.Time { return cert.NotBefore.Add(b
 // Revocations is an immutable list that an authority has signed, so anybody may pass it on. A list only grows: the
 // longer of two is the newer. The zero value is empty.
 //
-// It is encoded as a CRL (RFC 5280) in DER. Each entry has its holder as a subjectAltName. The authority keeps no
+// It is encoded as a CRL (RFC 5280) in DER. Each entry has its holder as a subjectAltName. An authority may have no
 // register of serial numbers, so the number 1 stands for all certificates of a holder; other programs ignore that.
 type Revocations struct {
 	der       []byte
@@ -91,6 +92,9 @@ func (l Revocations) Check(chain ...*x509.Certificate) error {
 	}
 	return nil
 }
+
+// Revokes reports whether c is revoked.
+func (l Revocations) Revokes(c Certificate) bool { return l.Check(c.cert) != nil }
 
 func (l Revocations) has(r Revocation) bool {
 	if r.Serial != "" {
@@ -213,6 +217,15 @@ func (c Certificate) ReadRevocations(path string) (Revocations, error) {
 	}
 	list, err := c.ParseRevocations(der)
 	return list, fault.Wrap(fault.Invalid, err, "%s", path)
+}
+
+// RevocationsIn returns the list in the directory of an authority.
+func RevocationsIn(caDir string) (Revocations, error) {
+	ca, err := ReadCertificate(filepath.Join(caDir, CACertFile))
+	if err != nil {
+		return Revocations{}, err
+	}
+	return ca.ReadRevocations(filepath.Join(caDir, RevocationsFile))
 }
 
 // Write replaces a file by the list, atomically.

@@ -82,6 +82,9 @@ func (c certificates) renewIfDue(path string, renew func() error) error {
 	if err != nil || !have.Due(time.Now()) {
 		return err
 	}
+	if list, err := identity.RevocationsIn(c.dir); err == nil && list.Revokes(have) {
+		return nil
+	}
 	if err := renew(); err != nil {
 		return fmt.Errorf("renew a certificate of the lab: %w", err)
 	}

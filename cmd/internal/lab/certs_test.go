@@ -50,3 +50,31 @@ func TestCertificates_RenewedWhenDue(t *testing.T) {
 		t.Errorf("a certificate that is still valid for long was renewed (%v)", err)
 	}
 }
+
+func TestCertificates_StayRevoked(t *testing.T) {
+	c := certificates{dir: t.TempDir(), log: hclog.NewNullLogger()}
+	prefix := filepath.Join(c.dir, "viewer")
+	if err := identity.CreateCA(c.dir, 0); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := identity.Issue(c.dir, identity.Request{Role: identity.Viewer, Name: "viewer", Validity: time.Hour}, prefix); err != nil {
+		t.Fatal(err)
+	}
+	lost, err := identity.ReadCertificate(prefix + ".crt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	list, err := identity.SignRevocations(c.dir, []identity.Revocation{lost.Revocation(time.Now())})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := list.Write(filepath.Join(c.dir, identity.RevocationsFile)); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.make(); err != nil {
+		t.Fatal(err)
+	}
+	if after, err := identity.ReadCertificate(lost.Path); err != nil || !list.Revokes(after) {
+		t.Errorf("the lab has renewed a revoked certificate: %v", err)
+	}
+}

@@ -20,6 +20,7 @@ import (
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
+	"fermata/protocol/identity"
 )
 
 func newDoctorCommand(env *app.Env) *cobra.Command {
@@ -125,6 +126,12 @@ func daemonChecks(ctx context.Context, dir string) (all []doctor.Check) {
 // machine use. It leaves out the one for etcd, which another authority has issued.
 func certificatesOf(dir string, a config.Agent, c config.Coordinator) []string {
 	paths, _ := filepath.Glob(filepath.Join(dir, "*.crt")) // fails only if dir contains a malformed pattern
+	// A revoked certificate is meant to expire. Without a list, all count.
+	revoked, _ := identity.RevocationsIn(dir)
+	paths = slices.DeleteFunc(paths, func(path string) bool {
+		cert, err := identity.ReadCertificate(path)
+		return err == nil && revoked.Revokes(cert)
+	})
 	for _, path := range []string{a.Files().Cert, a.Files().CA, c.Files().Cert, c.Files().CA} {
 		if path != "" && !slices.Contains(paths, path) {
 			paths = append(paths, path)

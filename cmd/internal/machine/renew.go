@@ -28,6 +28,7 @@ type renewal struct {
 	CertFile string       `json:"cert_file"`
 	Expires  view.Instant `json:"expires"`
 	Renewed  bool         `json:"renewed"`
+	Revoked  bool         `json:"revoked"` // the certificate that the command found; never a renewed one
 }
 
 // WriteTable writes one line for each certificate.
@@ -35,8 +36,13 @@ func (d renewals) WriteTable(w io.Writer) error {
 	rows := render.NewRows("ROLE", "NAME", "CERTIFICATE", "EXPIRES", "RENEWED")
 	for _, c := range d.Certificates {
 		renewed := "no"
-		if c.Renewed {
+		switch {
+		case c.Renewed && c.Revoked:
+			renewed = "yes (was revoked)"
+		case c.Renewed:
 			renewed = "yes"
+		case c.Revoked:
+			renewed = "no (revoked)"
 		}
 		rows.Add(c.Role, c.Name, c.CertFile, render.Time(c.Expires.Time), renewed)
 	}
@@ -52,6 +58,8 @@ func newCertsRenewCommand(env *app.Env) *cobra.Command {
 		Long: `Renew certificates: create a new key and a new certificate for the same holder,
 in the same files. Without FILE.crt, the command renews every certificate in the
 authority's directory that expires within 30 days, and lists the others.
+A certificate that ca.crl in that directory revokes is renewed only if you name
+its file, because that lets its holder in again.
 
 Copy the new files to their machines. Daemons use them for new connections and
 need no restart. New certificates are valid for as long as the old ones were.
@@ -85,7 +93,7 @@ any coordinator that has an embedded etcd.`,
 	}
 	c.Flags().StringVar(&r.dir, "dir", certsDir(env), "authority's `directory`")
 	c.Flags().BoolVar(&r.authority, "authority", false, "renew the authority's own certificate")
-	c.Flags().BoolVar(&r.all, "all", false, "renew every certificate, even if not due yet")
+	c.Flags().BoolVar(&r.all, "all", false, "also renew certificates that are not due yet")
 	c.Flags().DurationVar(&r.validity, "validity", 0, "validity, such as 720h (default: see above)")
 	verb.Format(c, &format)
 	return c
@@ -114,9 +122,15 @@ func (r renewer) run(files []string) (renewals, error) {
 			return renewals{}, err
 		}
 	}
+	// A damaged list matters only where it decides what to renew.
+	list, err := identity.RevocationsIn(r.dir)
+	if err != nil && len(files) == 0 && !r.authority && !errors.Is(err, fs.ErrNotExist) {
+		return renewals{}, fault.WithHint(err, "name the certificates to renew")
+	}
 	d := renewals{Certificates: []renewal{}}
 	for _, c := range certs {
-		due := r.wants(c, len(files) > 0)
+		revoked := list.Revokes(c)
+		due := r.wants(c, len(files) > 0, revoked)
 		if due {
 			if c, err = r.renew(c); err != nil {
 				return d, err
@@ -126,17 +140,17 @@ func (r renewer) run(files []string) (renewals, error) {
 		if c.Authority {
 			role = "authority"
 		}
-		d.Certificates = append(d.Certificates, renewal{role, name, c.Path, view.Instant{Time: c.NotAfter}, due})
+		d.Certificates = append(d.Certificates, renewal{role, name, c.Path, view.Instant{Time: c.NotAfter}, due, revoked})
 	}
 	return d, nil
 }
 
 // wants reports whether c is to be renewed. named says that the operator has named it.
-func (r renewer) wants(c identity.Certificate, named bool) bool {
+func (r renewer) wants(c identity.Certificate, named, revoked bool) bool {
 	if c.Authority || r.authority {
 		return c.Authority && r.authority
 	}
-	return named || r.all || c.Due(time.Now())
+	return named || !revoked && (r.all || c.Due(time.Now()))
 }
 
 func (r renewer) renew(c identity.Certificate) (identity.Certificate, error) {

@@ -27,6 +27,7 @@ type revoker struct {
 	*verb.Operator
 	dir, role, name  string
 	earlier, offline bool
+	force            bool
 	confirm          func(ctx context.Context, what string) error
 }
 
@@ -35,19 +36,26 @@ func newCertsRevokeCommand(op *verb.Operator) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "revoke {FILE.crt… | --role ROLE --name NAME}",
 		Short: "Revoke certificates",
-		Long: `Revoke the certificates in some files, or all that one holder has got so far.
-That cannot be undone, but you can issue new ones. Run the command on the
-machine with the authority's key, which signs the list.
+		Long: `Revoke the certificates in some files, or all that were issued so far for one
+role and name. Those of the same name in other roles stay valid, and the command
+says so. A revocation cannot be undone, but you can issue new certificates. Run
+the command on the machine with the authority's key, which signs the list.
+
+The authority notes each certificate in ca.issued. A role and name that are
+neither there nor in its directory are refused, unless you add --force. If the
+authority has no such file, the command only warns.
 
 Coordinators refuse the certificates within seconds, and agents after their next
 heartbeat. Calls in progress end. The node of a revoked agent is lost, and the
-jobs that it has certified are refused. Its open links to other nodes remain
-until you restart its clusters elsewhere. A revoked coordinator exits; change
-its credentials for an external etcd yourself.
+jobs that it has certified are refused. The other nodes end their links to it,
+unless they have fabric_plaintext. With a new certificate, it returns without a
+restart. A revoked coordinator exits; change its credentials for an external
+etcd yourself.
 
 To replace a key without an outage, renew its certificate, install the new one,
-and give that to this command with --earlier. On a node with batch jobs, wait an
-hour before the last step, until they have new certificates, too.
+and give that to this command with --earlier. Guests lose no frame. On a node
+with batch jobs, wait an hour before the last step, until they have new
+certificates, too.
 
 The list is also written to ca.crl in the authority's directory. Each daemon and
 command obeys such a file beside its ca.crt. Copy it to the machines of
@@ -75,6 +83,7 @@ and does not check whether you lock yourself out.`,
 	c.Flags().StringVar(&r.name, "name", "", "`name` of the holder")
 	c.Flags().BoolVar(&r.earlier, "earlier", false, "revoke only the predecessors of FILE.crt")
 	c.Flags().BoolVar(&r.offline, "offline", false, "only write ca.crl, without a coordinator")
+	c.Flags().BoolVar(&r.force, "force", false, "revoke even an unknown holder")
 	verb.Complete(c, "role", issuedRoles)
 	r.confirm = op.Asks(c)
 	return op.Reads(c)
@@ -138,6 +147,12 @@ func (r revoker) run(ctx context.Context, files []string) (list identity.Revocat
 	if errors.Is(unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		return list, fault.New(fault.Busy, "another command is revoking certificates of %s", r.dir)
 	}
+	var issued []identity.Certificate
+	if len(files) == 0 {
+		if issued, err = r.checkHolder(); err != nil {
+			return list, err
+		}
+	}
 	var holders []string
 	for _, e := range added {
 		holders = append(holders, e.Holder.String())
@@ -146,6 +161,7 @@ func (r revoker) run(ctx context.Context, files []string) (list identity.Revocat
 		return list, err
 	}
 	if list, err = r.extend(ctx, ca, added); err == nil && len(files) == 0 {
+		r.noteOtherRoles(issued, list, now)
 		// Certificates are dated in seconds, and one that is issued right after this command must be valid.
 		_ = wait.For(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the work is done
 	}

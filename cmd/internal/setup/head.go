@@ -60,6 +60,7 @@ const (
 var headFiles = []string{
 	authorityKey, identity.CACertFile,
 	"coordinator.key", coordinatorCert, "agent.key", "agent.crt", operatorKey, "operator.crt",
+	identity.IssuedFile,
 	coordinatorYAML, agentYAML, operatorYAML,
 }
 

@@ -29,6 +29,7 @@ coordinator and is a node, too. Run the command as root. It creates the
 repository, or uses one that no installation owns, and writes to /etc/fermata:
 
   authority/ca.key, ca.crt     the certificate authority
+  ca.issued                    its record of the certificates
   coordinator.yaml, .crt, .key for the coordinator, on port 7410
   agent.yaml, .crt, .key       for the agent, on ports 7420 and 7421
   operator.yaml, .crt, .key    for the command line

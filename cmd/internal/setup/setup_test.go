@@ -134,7 +134,7 @@ func TestInit_KeepsKeysPrivateAndTheRestReadable(t *testing.T) {
 	r := must(h.create(t.Context()))(t)
 	want := map[string]fs.FileMode{".": 0o755, identity.CAKeyDir: 0o700}
 	for name := range contents(t, h.dir) {
-		if want[name] = 0o644; strings.HasSuffix(name, ".key") {
+		if want[name] = 0o644; strings.HasSuffix(name, ".key") || name == identity.IssuedFile {
 			want[name] = 0o600
 		}
 		if !slices.Contains(r.Files, name) {
