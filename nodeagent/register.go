@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"fermata/nodeagent/fencer"
@@ -19,8 +20,9 @@ import (
 )
 
 const (
-	registerBudget = 3 * time.Second // time limit of one registration
-	registerRetry  = time.Second     // wait after a coordinator has not accepted the registration
+	registerBudget = 3 * time.Second  // time limit of one registration
+	registerRetry  = time.Second      // wait after a coordinator has not accepted the registration
+	connectBudget  = 20 * time.Second // time limit of a connection's handshake; gRPC's default
 )
 
 // register registers the node with the leading coordinator and renews its lease until ctx ends,
@@ -110,7 +112,11 @@ func (a *Agent) dialCoordinator(addr string) (*grpc.ClientConn, error) {
 	if a.cfg.Identity != nil {
 		creds = a.cfg.Identity.DialOption(identity.RoleCoordinator, "")
 	}
-	opts := append(faultgrpc.DialOptions(), creds, address.DialOption(addr))
+	// By default, gRPC waits up to two minutes before it tries again. A coordinator that returns after a long time,
+	// such as one that was revoked, would take the node for lost.
+	redial := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectBudget}
+	redial.Backoff.MaxDelay = registerRetry
+	opts := append(faultgrpc.DialOptions(), creds, address.DialOption(addr), grpc.WithConnectParams(redial))
 	conn, err := grpc.NewClient(address.Target, opts...)
 	if err != nil {
 		return nil, fmt.Errorf("coordinator address %q: %w", addr, err)
