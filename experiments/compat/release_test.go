@@ -25,10 +25,11 @@ func against(t *testing.T, commits []string, check func(t *testing.T, release st
 	}
 }
 
-// TestLong_EarlierReleases makes the checks that compile a release for those before the last. It takes about 4 minutes.
+// TestLong_EarlierReleases makes the checks that compile a release for those before the last. It takes about 5 minutes.
 func TestLong_EarlierReleases(t *testing.T) {
 	for name, check := range map[string]func(*testing.T, string){
 		"names": checkGoNames, "commands": checkCommands, "keys": checkKeys, "upgrade": checkUpgrade, "drain": checkDrain,
+		"retention": checkRetention,
 	} {
 		t.Run(name, func(t *testing.T) { against(t, releases[1:], check) })
 	}

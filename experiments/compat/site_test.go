@@ -27,6 +27,8 @@ const (
 	head  = "head"
 	node1 = "n1"
 	node2 = "n2"
+
+	standby = "standby" // see addStandby
 )
 
 // site is an installation with a coordinator and two agents, each of which can be replaced by another version. All
@@ -38,6 +40,8 @@ type site struct {
 	network int    // ID of the process that holds the namespace
 	daemons map[string]*exec.Cmd
 	running map[string]string // the binary of each daemon
+
+	coordinators string // as commands name them
 }
 
 // newSite prepares a site with the program cli. Its guests may use files below its own directory and guestDir.
@@ -48,6 +52,7 @@ func newSite(t *testing.T, cli, guestDir string) *site {
 	memory, err := os.MkdirTemp("/dev/shm", "fermata-compat-")
 	must(t, err)
 	s := &site{t: t, dir: dir, cli: cli, daemons: map[string]*exec.Cmd{}, running: map[string]string{}}
+	s.coordinators = "unix:" + s.path("socket")
 	t.Cleanup(func() { s.end(memory) })
 	s.network = holdNamespace(t)
 
@@ -97,6 +102,17 @@ func (s *site) write(name, content string) string {
 	return s.path(name)
 }
 
+// edit replaces a text in a file of the site.
+func (s *site) edit(name, old, text string) {
+	s.t.Helper()
+	content, err := os.ReadFile(s.path(name))
+	must(s.t, err)
+	if !bytes.Contains(content, []byte(old)) {
+		s.t.Fatalf("%s lacks %q", name, old)
+	}
+	s.write(name, strings.Replace(string(content), old, text, 1))
+}
+
 // answer is what a command has printed, and its exit status.
 type answer struct {
 	status         int
@@ -111,7 +127,7 @@ func (s *site) try(args ...string) answer {
 	cmd := exec.CommandContext(ctx, s.cli, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, &stdout, &stderr
 	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "FERMATA_COORDINATOR=unix:" + s.path("socket"), "FERMATA_CERTS=" + s.path("certs"),
+		"PATH=" + os.Getenv("PATH"), "FERMATA_COORDINATOR=" + s.coordinators, "FERMATA_CERTS=" + s.path("certs"),
 		"FERMATA_REPOSITORY=" + s.path("repository"), "FERMATA_REPOSITORY_KEY_FILE=" + s.path("key"),
 	}
 	if err := cmd.Run(); cmd.ProcessState == nil {
@@ -140,7 +156,7 @@ func ask[T any](s *site, args ...string) (document T) {
 // run replaces the daemons whose binary differs, and waits until the coordinator has heard from both agents.
 func (s *site) run(binaries map[string]string) {
 	s.t.Helper()
-	for _, name := range []string{head, node1, node2} {
+	for _, name := range []string{head, standby, node1, node2} {
 		if s.running[name] != binaries[name] {
 			s.stop(name)
 			s.start(name, binaries[name])
@@ -164,7 +180,7 @@ func (s *site) start(name, binary string) {
 	log, err := os.OpenFile(s.path(name+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	must(s.t, err)
 	role := "agent"
-	if name == head {
+	if name == head || name == standby {
 		role = "coordinator"
 	}
 	cmd := exec.Command("nsenter", "-t", strconv.Itoa(s.network), "-n", binary, role, "--config", s.path(name+".yaml"))
@@ -190,8 +206,8 @@ func (s *site) stop(name string) {
 
 // end kills the site's processes, and removes its files.
 func (s *site) end(memory string) {
-	for _, name := range []string{node1, node2, head} {
-		if s.t.Failed() {
+	for _, name := range []string{node1, node2, standby, head} {
+		if s.t.Failed() && s.running[name] != "" {
 			s.t.Logf("log of %s:\n%s", name, labrun.Tail(s.path(name+".log")))
 		}
 		s.stop(name)
