@@ -1,5 +1,6 @@
 nodes:
   - name: node1
+    state: alive
     alive: true
     last_seen: "2023-11-14T22:13:25Z"
     address: 10.0.0.1:7001
@@ -31,6 +32,7 @@ nodes:
         disk_missing_bytes: 0
     certificate_expires: "2123-10-21T22:13:20Z"
   - name: node2
+    state: lost
     alive: false
     last_seen: "2023-11-14T22:13:20Z"
     address: 10.0.0.2:7001

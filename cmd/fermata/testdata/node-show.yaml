@@ -1,4 +1,5 @@
 name: node1
+state: alive
 alive: true
 last_seen: "2023-11-14T22:13:25Z"
 address: 10.0.0.1:7001
