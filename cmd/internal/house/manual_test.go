@@ -70,7 +70,7 @@ func TestReadme_LinksEveryPage(t *testing.T) {
 
 func TestDocuments_KeepNoDiary(t *testing.T) {
 	for name, text := range markdown(t) {
-		if name == "docs/upgrade.md" {
+		if name == "docs/upgrade.md" || name == "docs/upgrade-older.md" {
 			continue
 		}
 		if before, versions, found := strings.Cut(text, ". Versions\n"); found && filepath.Base(name) == "FORMAT.md" {
