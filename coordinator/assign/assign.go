@@ -95,7 +95,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, err
 	}
 	r := placement.Restrictions{On: w.On, Nodes: w.Nodes, AntiAffinity: s.AntiAffinity}
-	avoid := secondChoices(s, keep(infos, func(n *api.NodeInfo) bool { return w.Refused[n.GetName()] == nil }), w.On)
+	avoid := secondChoices(s, infos, w.On)
 	plan, err := puzzle{spec: s, infos: infos, nodes: nodes, restrictions: r}.solve(guests, w.Refused, avoid)
 	if err != nil && len(cordoned) > 0 {
 		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
@@ -104,10 +104,14 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
 	}
 	l = Layout{Where: make(map[string]string, len(plan)), Notes: placement.Notes(plan, nodes, guests, s.Policy, r)}
+	why := "better nodes have no room for all guests"
+	if len(w.Refused) > 0 {
+		why += ", or have refused them"
+	}
 	for _, a := range plan {
 		l.Where[a.Guest] = a.Node
 		if d, second := avoid[a.Guest][a.Node]; second {
-			l.Notes = append(l.Notes, fmt.Sprintf("guest %s is on node %s, which %s; better nodes have no room for all guests", a.Guest, a.Node, d.text))
+			l.Notes = append(l.Notes, fmt.Sprintf("guest %s is on node %s, which %s; %s", a.Guest, a.Node, d.text, why))
 		}
 	}
 	l.Parts = split(s, seen, l.Where, w.Job)

@@ -3,6 +3,7 @@ package assign
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 
 	"fermata/coordinator/placement"
@@ -38,9 +39,9 @@ type puzzle struct {
 func (p puzzle) solve(
 	guests []placement.Guest, refused Refusals, avoid map[string]map[string]drawback,
 ) ([]placement.Assignment, error) {
-	bridged := banned(guests, p.unbridged())
+	bridged, dislikes := banned(guests, p.unbridged()), preferences(avoid)
 	for _, refusing := range refused.bans() {
-		for _, disliked := range p.preferences(avoid) {
+		for _, disliked := range dislikes {
 			if plan := p.withUplinks(banned(bridged, refusing, disliked)); plan != nil {
 				return plan, nil
 			}
@@ -49,28 +50,35 @@ func (p puzzle) solve(
 	return placement.Plan(p.nodes, guests, p.spec.Policy, p.restrictions)
 }
 
-// preferences returns bans of second choices, from the widest to the empty one.
-func (p puzzle) preferences(avoid map[string]map[string]drawback) (bans []ban) {
-	if len(avoid) > 0 {
-		bans = append(bans, func(guest string) []string { return slices.Collect(maps.Keys(avoid[guest])) })
+// preferences returns bans of second choices, from the widest to the empty one. Each accepts the next heavier drawback.
+func preferences(avoid map[string]map[string]drawback) (bans []ban) {
+	weights := map[int]bool{math.MaxInt: true}
+	for _, byNode := range avoid {
+		for _, d := range byNode {
+			weights[d.weight] = true
+		}
 	}
-	cutOff := p.names(func(n *api.NodeInfo) bool { return n.GetRepositoryProblem() != "" })
-	if len(cutOff) > 0 {
-		bans = append(bans, func(string) []string { return cutOff })
+	for _, limit := range slices.Sorted(maps.Keys(weights)) {
+		bans = append(bans, func(guest string) (nodes []string) {
+			for node, d := range avoid[guest] {
+				if d.weight >= limit {
+					nodes = append(nodes, node)
+				}
+			}
+			return nodes
+		})
 	}
-	return append(bans, func(string) []string { return nil })
-}
-
-func (p puzzle) names(match func(*api.NodeInfo) bool) (names []string) {
-	for _, n := range keep(p.infos, match) {
-		names = append(names, n.GetName())
-	}
-	return names
+	return bans
 }
 
 // lacking returns the nodes that do not offer a bridge.
-func (p puzzle) lacking(bridge string) []string {
-	return p.names(func(n *api.NodeInfo) bool { return !slices.Contains(n.GetBridges(), bridge) })
+func (p puzzle) lacking(bridge string) (names []string) {
+	for _, n := range p.infos {
+		if !slices.Contains(n.GetBridges(), bridge) {
+			names = append(names, n.GetName())
+		}
+	}
+	return names
 }
 
 // unbridged bans the nodes that lack the bridge of a guest's card.

@@ -27,6 +27,8 @@ func TestGuests_AvoidsNodesWithoutTheRepository(t *testing.T) {
 		{"node: a", nodes{lost(node("a", rome)), node("b", rome)}, "a a[]"},
 		{"memory: 3TiB", nodes{lost(node("a", rome)), node("b", rome)}, "node a, which cannot use the repository"},
 		{"memory: 3TiB, cpu: EPYC-Milan-v1", nodes{lost(node("a", milan)), node("b", milan), node("c", rome)}, "b c["},
+		{"memory: 3TiB", nodes{lost(node("a", rome)), node("b", rome), node("c", "")}, "a b["},
+		{"memory: 3TiB", nodes{lost(node("a", "")), node("b", rome), node("c", "")}, "b c["},
 	} {
 		if got := place(twoGuests(t, c.keys), c.nodes...); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %s", c.keys, got, c.want)
@@ -65,11 +67,16 @@ func TestGuests_FindsBridges(t *testing.T) {
 	}
 }
 
-func TestGuests_MovesARefusedUplink(t *testing.T) {
-	seen := inventory.Registered(nodes{offering("a", "office"), offering("b", "office")})
+func answering(all ...*api.NodeInfo) inventory.Nodes {
+	seen := inventory.Registered(all)
 	for _, v := range seen {
 		v.Answered = true
 	}
+	return seen
+}
+
+func TestGuests_MovesARefusedUplink(t *testing.T) {
+	seen := answering(offering("a", "office"), offering("b", "office"))
 	s := networked(t, "uplink: office")
 	w := assign.Wishes{On: map[string]string{"g1": "a", "g2": "b"}, Refused: assign.Refusals{}}
 	for _, want := range []int{0, 1} {
@@ -78,5 +85,52 @@ func TestGuests_MovesARefusedUplink(t *testing.T) {
 			t.Fatalf("%v, %v; want the uplink in part %d", l.Parts, err, want)
 		}
 		w.Refused.Add(l.Parts[want])
+	}
+}
+
+// placeAgain returns the layout after a node has refused its part of the first one.
+func placeAgain(t *testing.T, s *spec.Spec, seen inventory.Nodes, node string) (first, second assign.Layout) {
+	t.Helper()
+	w := assign.Wishes{Refused: assign.Refusals{}}
+	first, err := assign.Guests(s, seen, w)
+	for _, part := range first.Parts {
+		if part.Node.Name == node {
+			w.Refused.Add(part)
+		}
+	}
+	if err == nil {
+		second, err = assign.Guests(s, seen, w)
+	}
+	if err != nil || len(w.Refused) == 0 {
+		t.Fatalf("%v, %v; want a guest on %s", first.Where, err, node)
+	}
+	return first, second
+}
+
+func TestGuests_MovesOnlyTheGuestWithAPort(t *testing.T) {
+	s, _, err := spec.Sent([]byte("{name: c, " +
+		"networks: [{name: lan, outside: allow, gateway: {forward: [{guest: g1, port: 80, listen: 8080}]}}], " +
+		"guests: [{prefix: g, count: 3, memory: 1GiB, kernel: /k, nics: [{network: lan}]}]}"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	large, small := node("a", rome), node("b", rome)
+	large.MemoryFreeBytes, small.MemoryFreeBytes = 7<<29, 3<<29
+	first, second := placeAgain(t, s, answering(large, small), "a")
+	if first.Where["g1"] != "a" || second.Where["g1"] != "b" {
+		t.Errorf("%v, then %v; want g1 to move from a to b", first.Where, second.Where)
+	}
+}
+
+func TestGuests_NamesDrawbacksAfterARefusal(t *testing.T) {
+	for want, others := range map[string]nodes{
+		"node b, which has no KVM":                  {node("b", "")},
+		"node c, which lacks the CPU features pku;": {node("b", ""), node("c", rome)},
+	} {
+		seen := answering(append(nodes{node("a", milan)}, others...)...)
+		_, l := placeAgain(t, twoGuests(t, "cpu: EPYC-Milan-v1"), seen, "a")
+		if len(l.Notes) != 2 || !strings.Contains(l.Notes[0], want) || !strings.Contains(l.Notes[1], want) {
+			t.Errorf("notes %q, want %q for both guests", l.Notes, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package assign
 
 import (
+	"maps"
 	"slices"
 
 	"fermata/coordinator/deploy"
@@ -30,22 +31,49 @@ func hasAll[T any](list, wanted []T, name func(T) string) bool {
 }
 
 // bans returns the ways to obey the refusals, the safest first. A refusal does not say which guest has caused it. So
-// all guests keep off its node, if they can. Otherwise a node that has refused only once may get other guests.
+// all guests keep off its node, if they can. Otherwise a node that has refused only once may get other guests, and at
+// last also those of the refused ones that need none of its ports.
 func (r Refusals) bans() []ban {
-	var all, twice []string
+	all := slices.Collect(maps.Keys(r))
+	bans := []ban{func(string) []string { return all }}
+	if len(r) > 0 {
+		bans = append(bans, r.banOf(guestsOf), r.banOf(forwardedTo))
+	}
+	return bans
+}
+
+// banOf keeps the suspects of a refused part off its node, and all guests off a node that has refused twice.
+func (r Refusals) banOf(suspects func(deploy.Part) []string) ban {
+	var twice []string
 	once := map[string][]string{} // by guest
 	for node, parts := range r {
-		if all = append(all, node); len(parts) > 1 {
+		if len(parts) > 1 {
 			twice = append(twice, node)
 			continue
 		}
-		for _, g := range parts[0].Guests {
-			once[g.GetName()] = append(once[g.GetName()], node)
+		for _, guest := range suspects(parts[0]) {
+			once[guest] = append(once[guest], node)
 		}
 	}
-	bans := []ban{func(string) []string { return all }}
-	if len(once) > 0 {
-		bans = append(bans, func(guest string) []string { return slices.Concat(twice, once[guest]) })
+	return func(guest string) []string { return slices.Concat(twice, once[guest]) }
+}
+
+func guestsOf(part deploy.Part) (names []string) {
+	for _, g := range part.Guests {
+		names = append(names, g.GetName())
 	}
-	return bans
+	return names
+}
+
+// forwardedTo returns the guests to which the node of a part forwards ports. Without any, it returns all.
+func forwardedTo(part deploy.Part) (names []string) {
+	for _, gateway := range part.Gateways {
+		for _, f := range gateway.GetForwards() {
+			names = append(names, f.GetGuest())
+		}
+	}
+	if len(names) == 0 {
+		return guestsOf(part)
+	}
+	return names
 }
