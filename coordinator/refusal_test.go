@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/coordinator/history"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -206,6 +207,26 @@ func TestRestart_LostRepositoryIsNoDamage(t *testing.T) {
 		t.Fatalf("%v, %v; want the newest checkpoint", report, err)
 	}
 	l.wantPlaces("web", "n2/a", "n2/b")
+}
+
+func TestRestart_LostRepositoryCostsNoCheckpoint(t *testing.T) {
+	for _, call := range []coordinatortest.Call{coordinatortest.Check, coordinatortest.Create} {
+		t.Run(string(call), func(t *testing.T) {
+			l := newRig(t, "n1")
+			c := l.ready(0)
+			c.taken("web", 2)
+			if _, err := c.stopCluster("web"); err != nil {
+				t.Fatal(err)
+			}
+			l.agents["n1"].Amend(func(n *api.NodeInfo) { n.RepositoryProblem = "not mounted" })
+			l.agents["n1"].Inject(call, coordinatortest.Refuse(fault.Corrupt, "a pack is missing"))
+			_, err := c.restart(&api.RestartRequest{Cluster: "web"})
+			wantFault(t, err, fault.Unavailable, "not mounted", "a pack is missing")
+			if damage := c.events(history.Damage); len(damage) > 0 {
+				t.Errorf("damage is on record: %v", damage)
+			}
+		})
+	}
 }
 
 // A node is cordoned after the check, so the rollback places its guests again before it has ended any.

@@ -47,6 +47,8 @@ type Node struct {
 	TakesDigest   bool   // it has api.FeatureMembersDigest
 	LeavesOff     bool   // it has api.FeaturePoweredOff
 	LoadsLazily   bool   // it has api.FeatureLazyMemory
+
+	RepositoryProblem string // why it cannot use the repository; empty: it can
 }
 
 // NodeOf returns the addresses of a registered node.
@@ -56,7 +58,17 @@ func NodeOf(info *api.NodeInfo) Node {
 		TakesDigest: slices.Contains(info.GetFeatures(), api.FeatureMembersDigest),
 		LeavesOff:   slices.Contains(info.GetFeatures(), api.FeaturePoweredOff),
 		LoadsLazily: slices.Contains(info.GetFeatures(), api.FeatureLazyMemory),
+
+		RepositoryProblem: info.GetRepositoryProblem(),
 	}
+}
+
+// doubt returns an error of the node. One that has lost the repository misses intact data, so it cannot attest damage.
+func (n Node) doubt(err error) error {
+	if n.RepositoryProblem == "" || fault.ClassOf(err) != fault.Corrupt {
+		return err
+	}
+	return fault.New(fault.Unavailable, "it cannot use the repository (%s): %s", n.RepositoryProblem, err.Error())
 }
 
 // Part is the part of a cluster that one node runs.
@@ -352,7 +364,7 @@ func (d *Deployer) onEachNode(inc Incarnation, nodes []Node, step string, call f
 func (d *Deployer) timed(inc Incarnation, n Node, step string, f func() error) error {
 	begun := time.Now()
 	if err := f(); err != nil {
-		return fmt.Errorf("%s on node %s: %w", step, n.Name, err)
+		return fmt.Errorf("%s on node %s: %w", step, n.Name, n.doubt(err))
 	}
 	d.cfg.Logger.Info("step done", "cluster", inc.Cluster, "epoch", inc.Epoch, "node", n.Name, "step", step, "elapsed", time.Since(begun))
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/inventory"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -38,7 +39,7 @@ func (r *Raise) Negotiate(ctx context.Context, plan *Plan, another func(assign.R
 			}
 			return nil
 		}
-		own := r.refusals(*plan, err)
+		own := r.refusals(ctx, *plan, err)
 		if ctx.Err() != nil || own == nil {
 			return n.endedBy(err)
 		}
@@ -64,20 +65,20 @@ func (r *Raise) Negotiate(ctx context.Context, plan *Plan, another func(assign.R
 // refusals returns the errors of a check that may concern only the nodes that have returned them, in the order of the
 // parts. It returns nil if other nodes would not help. The class tells little: a file that one node lacks is as invalid
 // as one that exists nowhere.
-func (r *Raise) refusals(plan Plan, err error) (own []error) {
+func (r *Raise) refusals(ctx context.Context, plan Plan, err error) (own []error) {
 	var check *deploy.CheckError
 	if !errors.As(err, &check) {
 		return nil
 	}
 	for i, err := range check.ByPart {
-		// A node that has lost the repository misses data that is intact.
-		believed := r.Seen.Find(plan.Parts[i].Node.Name).Info.GetRepositoryProblem() == ""
 		switch class := fault.ClassOf(err); {
 		case class == fault.Unknown, class == fault.Stale:
 			return nil
-		case class == fault.Corrupt && believed && own == nil: // the first error gives its class to all
+		case class == fault.Unavailable && r.strands(ctx, plan.Parts[i].Node):
 			return nil
-		case class == fault.Corrupt && believed, class == fault.None: // the next check finds that damage again
+		case class == fault.Corrupt && own == nil: // the first error gives its class to all
+			return nil
+		case class == fault.Corrupt, class == fault.None: // the next check finds that damage again
 		default:
 			if own == nil {
 				own = make([]error, len(plan.Parts))
@@ -86,6 +87,16 @@ func (r *Raise) refusals(plan Plan, err error) (own []error) {
 		}
 	}
 	return own
+}
+
+// strands reports whether guests of the cluster may run on a node whose agent has fallen silent. Nobody could end them,
+// so without fencing they would run beside their successors.
+func (r *Raise) strands(ctx context.Context, node deploy.Node) bool {
+	if !slices.ContainsFunc(inventory.Nodes{r.Seen.Find(node.Name)}.Guests(r.Into), MayRun) {
+		return false
+	}
+	_, err := r.Deployer.Status(ctx, node)
+	return err != nil
 }
 
 // negotiation holds what the nodes have answered so far.
