@@ -229,19 +229,40 @@ func TestRestart_LostRepositoryCostsNoCheckpoint(t *testing.T) {
 	}
 }
 
-// A node is cordoned after the check, so the rollback places its guests again before it has ended any.
-func TestRollback_ChecksAFurtherAttempt(t *testing.T) {
-	l := newRig(t, "n1", "n2")
-	c := l.ready(0)
-	c.taken("web", 1)
-	l.agents["n1"].Inject(coordinatortest.Check, func(ctx context.Context, work func() error) error {
+// cordonLate cordons n2 during the next check, after guests have been placed on it.
+func (c *client) cordonLate() {
+	c.rig.agents["n1"].Inject(coordinatortest.Check, func(ctx context.Context, work func() error) error {
 		if _, err := c.CordonNode(ctx, &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
-			t.Error(err)
+			c.rig.t.Error(err)
 		}
 		return work()
 	})
-	l.refuse(fault.Exists, "port taken", "n1")
+}
+
+// The running guests get no lease while the rollback is on record, so it must not check another plan.
+func TestRollback_FailsAfterALateCordon(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	c.taken("web", 1)
+	c.cordonLate()
 	_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
-	wantFault(t, err, fault.Unavailable, "has just been cordoned", "port taken")
+	wantFault(t, err, fault.Unavailable, "node n2 has just been cordoned")
 	l.wantPlaces("web", "n1/a", "n2/b")
+	c.wantState("web", up, "")
+}
+
+// Without an earlier record, a failure would end the guests.
+func TestRollback_WithoutAWayBackOutlastsALateCordon(t *testing.T) {
+	l := newRig(t, "n1", "n2", "n3")
+	c := l.ready(0)
+	c.taken("web", 1)
+	c.stop()
+	l.wipe()
+	c = l.ready(0)
+	c.cordonLate()
+	l.refuse(fault.Exists, "port taken", "n1")
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true}); err != nil {
+		t.Fatal(err)
+	}
+	l.wantPlaces("web", "n3/a", "n3/b")
 }

@@ -61,7 +61,7 @@ func (r *Raise) Fail(cause error) error {
 	switch {
 	case r.Term.Context().Err() != nil: // a successor finds the record of the operation and cleans up
 		return fault.Wrap(fault.Unknown, errors.Join(term.ErrDeposed, cause), "")
-	case r.phase == Recorded && r.before != nil:
+	case !r.Irrevocable():
 		r.Logger.Warn("operation failed before it changed any guest", "cluster", r.Into, "operation", r.op, "reason", cause)
 		return errors.Join(cause, r.Term.End(r.Into, r.op, r.before.restore))
 	default:

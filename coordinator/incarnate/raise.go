@@ -50,6 +50,11 @@ func (l *Leader) Raise(o Order) *Raise {
 // Phase returns how far the Raise has come.
 func (r *Raise) Phase() Phase { return r.phase }
 
+// Irrevocable reports whether a failure would now end all guests, instead of restoring the record of the cluster.
+func (r *Raise) Irrevocable() bool {
+	return r.phase == Touched || r.phase == Recorded && r.before == nil
+}
+
 // Epoch returns the epoch of the latest attempt.
 func (r *Raise) Epoch() uint64 { return r.incarnation.Epoch }
 
@@ -103,7 +108,7 @@ func (r *Raise) Check(ctx context.Context, plan Plan) error {
 	for _, note := range plan.Notes {
 		r.Progress(&api.Event{Step: deploy.StepCheck, Text: note})
 	}
-	further := r.phase == Touched && r.checked == plan.From // the cluster is down, and waits for this attempt
+	further := r.Irrevocable() && r.checked == plan.From // the cluster waits for this attempt
 	readData := !further && (r.ReadData || r.Replaces() && !r.hurries(plan))
 	if err := r.Deployer.Check(ctx, r.attempt(epoch, plan), plan.Parts, readData, r.Progress); err != nil {
 		return err

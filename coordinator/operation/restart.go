@@ -271,7 +271,7 @@ func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
 		return nil, err
 	}
 	up, err := r.up.Run(ctx, src.Plan)
-	for n := 1; n < maxRaises && incarnate.Uncertain(err) && r.up.Replaces() && r.Term.Context().Err() == nil; n++ {
+	for n := 1; n < maxRaises && r.worthRepeating(err); n++ {
 		again, lookErr := r.lookAgain(src.From)
 		if lookErr != nil {
 			return nil, errors.Join(err, lookErr)
@@ -301,7 +301,13 @@ func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
 	return report, nil
 }
 
-// recheckBudget bounds the checks for a further attempt once guests have been ended. Nobody can cancel them.
+// worthRepeating reports whether a failed attempt is followed by another. While the old guests can be kept, it is not:
+// they get no lease until the operation has failed, so their nodes would fence them meanwhile.
+func (r *restart) worthRepeating(err error) bool {
+	return incarnate.Uncertain(err) && r.up.Replaces() && r.up.Irrevocable() && r.Term.Context().Err() == nil
+}
+
+// recheckBudget bounds the checks for a further attempt. Nobody can cancel them.
 const recheckBudget = time.Minute
 
 // lookAgain plans again with the nodes that answer now.
@@ -313,9 +319,6 @@ func (r *restart) lookAgain(from manifest.Round) (*source, error) {
 	src, err := r.inspect(ctx, from)
 	if err != nil {
 		return nil, err
-	}
-	if r.up.Phase() != incarnate.Touched {
-		return r.negotiate(ctx, from, src)
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckBudget)
 	defer cancel()
