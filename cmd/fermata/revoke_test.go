@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -42,32 +43,32 @@ func TestCerts_RenewARevokedOneOnlyByName(t *testing.T) {
 	succeeds(t, nil, "certs", "renew", "--dir", dir, lost)
 }
 
+// It is not parallel: until its exec, a child of another test would keep the lock of the previous command.
 func TestCerts_RevokeChecksTheHolder(t *testing.T) {
-	t.Parallel()
 	head, _ := initHead(t)
 	dir := string(head)
 	for _, role := range []string{"operator", "viewer"} {
 		succeeds(t, nil, "certs", "issue", "--dir", dir, "--role", role, "--name", "alice", "--out", t.TempDir()+"/a")
 	}
-	revoke := func(status int, says, role, name string, more ...string) {
+	revoke := func(role, name string, says ...string) {
 		t.Helper()
-		args := []string{"certs", "revoke", "--dir", dir, "--offline", "--role", role, "--name", name}
-		r := fermata(t, nil, append(args, more...)...)
-		if r.status != status || !strings.Contains(r.stderr, says) || says == "" && r.stderr != "" {
-			t.Errorf("%s %s: %+v, want status %d and %q", role, name, r, status, says)
+		r := fermata(t, nil, "certs", "revoke", "--dir", dir, "--offline", "--role", role, "--name", name)
+		lacks := func(text string) bool { return !strings.Contains(r.stderr, text) }
+		if r.status != 0 || strings.Count(r.stderr, "warning: ") != len(says) || slices.ContainsFunc(says, lacks) {
+			t.Errorf("%s %s: %+v, want the warnings %q", role, name, r, says)
+		}
+		holder := identity.Peer{Role: identity.Role(role), Name: name}
+		list, err := identity.RevocationsIn(dir)
+		if !slices.ContainsFunc(list.Entries(), func(e identity.Revocation) bool { return e.Holder == holder }) {
+			t.Errorf("%s is not revoked: %v", holder, err)
 		}
 	}
-	revoke(3, "you mean operator alice", "operator", "alcie")
-	revoke(3, "no certificate to agent alice", "agent", "alice")
-	if _, err := os.Stat(head.file(identity.RevocationsFile)); err == nil {
-		t.Error("a refused command has written a list")
-	}
-	revoke(0, "alice still has a valid certificate of role viewer", "operator", "alice")
-	revoke(0, "", "operator", "bob", "--force")
+	revoke("operator", "alcie", "you mean operator alice")
+	revoke("operator", "alice", "alice still has a valid certificate of role viewer")
 
 	if err := os.Remove(head.file(identity.IssuedFile)); err != nil { // earlier releases kept none
 		t.Fatal(err)
 	}
 	succeeds(t, nil, "certs", "issue", "--dir", dir, "--role", "metrics", "--name", "prometheus")
-	revoke(0, "warning: "+dir+" has no certificate of viewer alice", "viewer", "alice")
+	revoke("viewer", "alice", "no record of a certificate of viewer alice", "cannot check the other roles of alice")
 }

@@ -4,38 +4,34 @@ import (
 	"slices"
 	"time"
 
-	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/text"
 )
 
-// checkHolder guards against a misspelled role or name, whose revocation would leave the real holder's certificates
-// valid. It returns the certificates that the authority knows.
-func (r revoker) checkHolder() ([]identity.Certificate, error) {
+// checkHolder warns of a misspelled role or name, whose revocation would leave the real holder's certificates valid.
+// It refuses nothing, because a register may be incomplete. It returns the certificates that the authority knows.
+func (r revoker) checkHolder() []identity.Certificate {
 	holder := r.holder()
 	if holder.Role == identity.RoleJob { // agents issue those
-		return nil, nil
+		return nil
 	}
 	issued, hasRegister, err := identity.Issued(r.dir)
-	if r.force {
-		return issued, nil
-	}
 	if err != nil {
-		return nil, fault.WithHint(err, "add --force to revoke without checking the name")
+		r.Env.Notice("warning: cannot check the name %s and its other roles: %v", r.name, err)
+		return nil
 	}
-	if slices.ContainsFunc(issued, func(c identity.Certificate) bool { return c.Peer == holder }) {
-		return issued, nil
+	if !slices.ContainsFunc(issued, func(c identity.Certificate) bool { return c.Peer == holder }) {
+		hint := "check the role and the name"
+		if meant, found := meantHolder(holder, issued); found {
+			hint = "check whether you mean " + meant.String()
+		}
+		r.Env.Notice("warning: %s has no record of a certificate of %s; %s", r.dir, holder, hint)
 	}
-	hint := "check the role and the name"
-	if meant, found := meantHolder(holder, issued); found {
-		hint = "check whether you mean " + meant.String()
+	if !hasRegister {
+		r.Env.Notice("warning: cannot check the other roles of %s, because %s has no %s",
+			r.name, r.dir, identity.IssuedFile)
 	}
-	if hasRegister {
-		err := fault.New(fault.NotFound, "the authority in %s has issued no certificate to %s", r.dir, holder)
-		return nil, fault.WithHint(err, hint+", or add --force")
-	}
-	r.Env.Notice("warning: %s has no certificate of %s, and no record of those elsewhere; %s", r.dir, holder, hint)
-	return issued, nil
+	return issued
 }
 
 // meantHolder returns the holder with the most similar name, in the typed role if there is a choice.

@@ -27,7 +27,6 @@ type revoker struct {
 	*verb.Operator
 	dir, role, name  string
 	earlier, offline bool
-	force            bool
 	confirm          func(ctx context.Context, what string) error
 }
 
@@ -41,16 +40,17 @@ role and name. Those of the same name in other roles stay valid, and the command
 says so. A revocation cannot be undone, but you can issue new certificates. Run
 the command on the machine with the authority's key, which signs the list.
 
-The authority notes each certificate in ca.issued. A role and name that are
-neither there nor in its directory are refused, unless you add --force. If the
-authority has no such file, the command only warns.
+The authority notes each certificate in ca.issued. If the role and name are
+neither there nor in its directory, the command warns before it asks, and still
+revokes them. Without ca.issued, it warns that it cannot check the other roles.
 
 Coordinators refuse the certificates within seconds, and agents after their next
 heartbeat. Calls in progress end. The node of a revoked agent is lost, and the
-jobs that it has certified are refused. The other nodes end their links to it,
-unless they have fabric_plaintext. With a new certificate, it returns without a
-restart. A revoked coordinator exits; change its credentials for an external
-etcd yourself.
+jobs that it has certified are refused. Another node ends its links to it only
+once its own agent has got the list, and not with fabric_plaintext. A revoked
+agent gets no list, so two nodes that are revoked together keep their links to
+each other. With a new certificate, a node returns without a restart. A revoked
+coordinator exits; change its credentials for an external etcd yourself.
 
 To replace a key without an outage, renew its certificate, install the new one,
 and give that to this command with --earlier. Guests lose no frame. On a node
@@ -83,7 +83,6 @@ and does not check whether you lock yourself out.`,
 	c.Flags().StringVar(&r.name, "name", "", "`name` of the holder")
 	c.Flags().BoolVar(&r.earlier, "earlier", false, "revoke only the predecessors of FILE.crt")
 	c.Flags().BoolVar(&r.offline, "offline", false, "only write ca.crl, without a coordinator")
-	c.Flags().BoolVar(&r.force, "force", false, "revoke even an unknown holder")
 	verb.Complete(c, "role", issuedRoles)
 	r.confirm = op.Asks(c)
 	return op.Reads(c)
@@ -149,9 +148,7 @@ func (r revoker) run(ctx context.Context, files []string) (list identity.Revocat
 	}
 	var issued []identity.Certificate
 	if len(files) == 0 {
-		if issued, err = r.checkHolder(); err != nil {
-			return list, err
-		}
+		issued = r.checkHolder()
 	}
 	var holders []string
 	for _, e := range added {
