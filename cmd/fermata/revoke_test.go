@@ -43,6 +43,33 @@ func TestCerts_RenewARevokedOneOnlyByName(t *testing.T) {
 	succeeds(t, nil, "certs", "renew", "--dir", dir, lost)
 }
 
+func TestCerts_RenewIgnoresTheListOfAFormerAuthority(t *testing.T) {
+	former, dir := t.TempDir(), t.TempDir()
+	for _, d := range []string{former, dir} {
+		succeeds(t, nil, "certs", "init", "--dir", d)
+		succeeds(t, nil, "certs", "issue", "--dir", d, "--role", "agent", "--name", "n1", "--validity", "24h")
+		succeeds(t, nil, "certs", "revoke", "--dir", d, "--offline", filepath.Join(d, "n1.crt"))
+	}
+	path := filepath.Join(dir, identity.RevocationsFile)
+	own, err := os.ReadFile(path)
+	if err == nil { // another name alone is damage
+		err = os.WriteFile(path, []byte(strings.Replace(string(own), "authority", "authoritx", 1)), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := fermata(t, nil, "certs", "renew", "--dir", dir); r.status == 0 || !strings.Contains(r.stderr, "damaged") {
+		t.Errorf("with a damaged issuer: %+v", r)
+	}
+	if err := os.Rename(filepath.Join(former, identity.RevocationsFile), path); err != nil {
+		t.Fatal(err)
+	}
+	r := fermata(t, nil, "certs", "renew", "--dir", dir)
+	if r.status != 0 || !strings.Contains(r.stdout, " yes") || !strings.Contains(r.stderr, "from another authority") {
+		t.Errorf("with the former list: %+v", r)
+	}
+}
+
 // It is not parallel: until its exec, a child of another test would keep the lock of the previous command.
 func TestCerts_RevokeChecksTheHolder(t *testing.T) {
 	head, _ := initHead(t)

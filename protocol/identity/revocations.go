@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"bytes"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -21,6 +22,9 @@ import (
 
 // RevocationsFile is the name of the list of revoked certificates, beside CACertFile.
 const RevocationsFile = "ca.crl"
+
+// ErrOtherAuthority says that a revocation list names another authority as its issuer.
+var ErrOtherAuthority = errors.New("the revocation list is from another authority")
 
 // maxListBytes bounds a list, which must fit into one request to etcd. That is enough for 7,000 entries.
 const maxListBytes = 1 << 20
@@ -193,7 +197,11 @@ func (c Certificate) ParseRevocations(der []byte) (Revocations, error) {
 		return Revocations{}, fault.Wrap(fault.Invalid, err, "not a revocation list in DER")
 	}
 	if err := crl.CheckSignatureFrom(c.cert); err != nil {
-		return Revocations{}, fault.New(fault.Invalid, "the revocation list is damaged, or from another authority")
+		// Damage may change the issuer's name or the ID of its key, but hardly both.
+		if !bytes.Equal(crl.RawIssuer, c.cert.RawSubject) && !bytes.Equal(crl.AuthorityKeyId, c.cert.SubjectKeyId) {
+			return Revocations{}, fault.Wrap(fault.Invalid, ErrOtherAuthority, "")
+		}
+		return Revocations{}, fault.New(fault.Invalid, "the revocation list is damaged")
 	}
 	list := Revocations{der: crl.Raw, authority: string(c.cert.RawSubjectPublicKeyInfo)}
 	for _, e := range crl.RevokedCertificateEntries {

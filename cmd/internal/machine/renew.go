@@ -81,7 +81,7 @@ any coordinator that has an embedded etcd.`,
 			case r.all && len(args) > 0:
 				return app.Usagef("give certificates or --all, not both")
 			}
-			d, err := r.run(args)
+			d, err := r.run(env, args)
 			if path, ok := errors.AsType[*fs.PathError](err); ok && path.Path == identity.CAKeyPath(r.dir) {
 				err = fault.WithHint(err, `renew as root on the machine with the authority; see also "fermata init bundle"`)
 			}
@@ -107,7 +107,7 @@ type renewer struct {
 	validity  time.Duration
 }
 
-func (r renewer) run(files []string) (renewals, error) {
+func (r renewer) run(env *app.Env, files []string) (renewals, error) {
 	var certs []identity.Certificate
 	var err error
 	for _, f := range files {
@@ -124,7 +124,9 @@ func (r renewer) run(files []string) (renewals, error) {
 	}
 	// A damaged list matters only where it decides what to renew.
 	list, err := identity.RevocationsIn(r.dir)
-	if err != nil && len(files) == 0 && !r.authority && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, identity.ErrOtherAuthority) {
+		env.Notice("warning: %v, and is ignored; move it away", err)
+	} else if err != nil && len(files) == 0 && !r.authority && !errors.Is(err, fs.ErrNotExist) {
 		return renewals{}, fault.WithHint(err, "name the certificates to renew")
 	}
 	d := renewals{Certificates: []renewal{}}
