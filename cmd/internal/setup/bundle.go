@@ -52,7 +52,9 @@ credentials for etcd. This needs an external etcd. The coordinator's certificate
 names NAME, its address and loopback for web.listen; --host adds to these.
 
 To renew the certificates of a node, write a new bundle for it, and give that to
-"fermata init join --renew".`,
+"fermata init join --renew". A bundle also lets a revoked node in again, so the
+command warns of one. It does not if ca.issued shows that only earlier
+certificates of the node are revoked.`,
 		Example: `  fermata init bundle node2 --address 192.0.2.12
   fermata init bundle --out /root/bundles 'node[02-16]'
   fermata init bundle --standby head2`,
@@ -62,6 +64,9 @@ To renew the certificates of a node, write a new bundle for it, and give that to
 		RunE: func(c *cobra.Command, names []string) error {
 			r, err := b.create(c.Context(), names)
 			if err != nil {
+				for _, warning := range r.readmitted { // the next run may find a valid certificate, and be quiet
+					env.Notice("warning: %s", warning)
+				}
 				return app.Cause(c.Context(), classify(err))
 			}
 			return render.Write(env.Stdout, format, r)
@@ -81,6 +86,8 @@ type bundles struct {
 	Bundles  []bundle `json:"bundles"`
 	Warnings []string `json:"warnings"`
 	Next     []string `json:"next"` // commands
+
+	readmitted []string // those of the warnings that are about revoked holders
 }
 
 // bundle describes the bundle of one node.
@@ -130,6 +137,8 @@ func (b bundler) create(ctx context.Context, names []string) (bundles, error) {
 	if err != nil {
 		return d, err
 	}
+	d.readmitted = b.revoked(d.Bundles)
+	d.Warnings = append(d.Warnings, d.readmitted...)
 	for _, node := range d.Bundles {
 		if err := ctx.Err(); err != nil {
 			return d, err
@@ -235,6 +244,14 @@ func (b bundler) warnings(ctx context.Context, node bundle) (warnings []string) 
 	return warnings
 }
 
+// roles returns the roles of the certificates in each bundle.
+func (b bundler) roles() []identity.Role {
+	if b.standby {
+		return []identity.Role{identity.RoleAgent, identity.RoleCoordinator, identity.RoleOperator}
+	}
+	return []identity.Role{identity.RoleAgent}
+}
+
 // files returns the content of a node's bundle, and notes on the settings that it does not share with the head node.
 // Its paths refer to the default configuration directory.
 func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []string, err error) {
@@ -244,7 +261,7 @@ func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []stri
 	}
 	c := cargo{files: files, way: transfer{node: node.Address}}
 	c.way.head, _, _ = net.SplitHostPort(cmp.Or(b.head.Advertise, b.head.Listen)) // the agent reports a malformed one
-	coordinators, roles := c.way.coordinators(b.head.Coordinators), []identity.Role{identity.RoleAgent}
+	coordinators := c.way.coordinators(b.head.Coordinators)
 	isKept := func(at string) bool { return slices.Contains(coordinators, at) }
 	if dropped := slices.DeleteFunc(slices.Clone(b.head.Coordinators), isKept); len(dropped) > 0 {
 		c.notes = append(c.notes, fmt.Sprintf(
@@ -261,7 +278,6 @@ func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []stri
 		if at := net.JoinHostPort(node.Address, coordinatorPort); !slices.Contains(coordinators, at) {
 			coordinators = append(coordinators, at)
 		}
-		roles = append(roles, identity.RoleCoordinator, identity.RoleOperator)
 		b.addCoordinator(&c, node)
 	}
 	if !slices.Equal(coordinators, b.head.Coordinators) {
@@ -278,7 +294,7 @@ func (b bundler) files(ctx context.Context, node bundle) (_ []file, notes []stri
 		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	pairs, err := issue(b.dir, scratch, node.Name, hosts, roles...)
+	pairs, err := issue(b.dir, scratch, node.Name, hosts, b.roles()...)
 	return append(pairs, c.files...), c.notes, err
 }
 
