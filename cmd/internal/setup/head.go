@@ -64,6 +64,14 @@ var headFiles = []string{
 	coordinatorYAML, agentYAML, operatorYAML,
 }
 
+// headFilesIn returns headFiles, without the register if dir lacks it, as after a run that an earlier release began.
+func headFilesIn(dir string) []string {
+	_, err := os.Lstat(filepath.Join(dir, identity.IssuedFile))
+	return slices.DeleteFunc(slices.Clone(headFiles), func(name string) bool {
+		return name == identity.IssuedFile && errors.Is(err, fs.ErrNotExist)
+	})
+}
+
 // create sets up the head node.
 func (h head) create(ctx context.Context) (_ result, err error) {
 	defer func() { err = classify(err) }()
@@ -114,7 +122,7 @@ func (h head) create(ctx context.Context) (_ result, err error) {
 func (h head) result(warnings []string) result {
 	r := result{
 		Name: h.name, Address: h.address, Repository: string(h.repository.Dir), Dir: h.dir,
-		Files: slices.Clone(headFiles), Warnings: warnings, Next: startCommands(h.dir, "coordinator", "agent"),
+		Files: headFilesIn(h.dir), Warnings: warnings, Next: startCommands(h.dir, "coordinator", "agent"),
 	}
 	if h.encrypt {
 		r.Files = append(r.Files, repositoryKey)
@@ -268,7 +276,7 @@ func (e etcd) settings() settings {
 // It refuses a directory with files of another installation.
 func (h head) unfinished(configuration []file) ([]file, error) {
 	var taken []string
-	for _, name := range append([]string{identity.CAKeyFile}, headFiles...) {
+	for _, name := range append([]string{identity.CAKeyFile, identity.RevocationsFile}, headFiles...) {
 		switch _, err := os.Lstat(filepath.Join(h.dir, name)); {
 		case err == nil:
 			taken = append(taken, name)
@@ -280,7 +288,8 @@ func (h head) unfinished(configuration []file) ([]file, error) {
 		return nil, nil
 	}
 	const hint = `to add a node, use "fermata init bundle"; to start anew, stop the daemons and move these files away`
-	planned, err := readFiles(filepath.Join(h.dir, planDir), headFiles...)
+	plan := filepath.Join(h.dir, planDir)
+	planned, err := readFiles(plan, headFilesIn(plan)...)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errTaken(h.dir, taken, hint)
 	}

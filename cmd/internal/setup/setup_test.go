@@ -212,6 +212,27 @@ func TestInit_ReplacesNothing(t *testing.T) {
 	wantError(t, err, fault.Mismatch, "repo release")
 }
 
+func TestInit_RefusesTheListOfAFormerAuthority(t *testing.T) {
+	h := newHead(t)
+	check(t, (&directory{path: h.dir}).write([]file{{identity.RevocationsFile, []byte("former")}}, false))
+	_, err := h.create(t.Context())
+	wantError(t, err, fault.Exists, "ca.crl")
+}
+
+func TestInit_CompletesARunOfAReleaseWithoutARegister(t *testing.T) {
+	h := newHead(t)
+	killed := h
+	must(killed.complete(t.Context()))(t)
+	files := must(killed.plan(t.Context(), must(killed.configuration())(t)))(t)
+	check(t, os.Remove(filepath.Join(h.dir, planDir, identity.IssuedFile)))
+	check(t, (&directory{path: h.dir}).write(files[:2], false))
+	r := must(h.create(t.Context()))(t)
+	agentIn(t, h.dir)
+	if got := contents(t, h.dir); len(got) != len(headFiles)-1 || len(r.Files) != len(got) {
+		t.Errorf("%d files, and the output names %q", len(got), r.Files)
+	}
+}
+
 func TestInit_CompletesARunThatWasKilledAtAnyFile(t *testing.T) {
 	shared := newHead(t).repository // creating one takes long
 	for written := range len(headFiles) + 1 {
