@@ -92,7 +92,7 @@ func TestCopy_RefusesBeforeItWrites(t *testing.T) {
 		{[]string{"x", "y"}, 2, "exactly one side"},
 		{[]string{"demo/a:x", "demo/b:x"}, 2, "exactly one side"},
 		{[]string{"x", "demo/a:x", "demo/b:"}, 2, "different places"},
-		{[]string{"x", "missing", "demo/a:"}, 3, "missing: no such file"},
+		{[]string{"x", "missing", "demo/a:"}, 3, "copy to demo/a:: missing: no such file"}, // before any login
 		{[]string{"x", "other/x", "demo/a:"}, 2, "would get the same name"},
 		{[]string{"x", "demo/a:nowhere/"}, 3, "demo/a:nowhere/: no such directory"},
 		{[]string{"x", "demo/a:pipe"}, 4, "is not a regular file"},

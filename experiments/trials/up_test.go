@@ -33,6 +33,8 @@ func TestUp_NamesWhatIsWrongWithAnImage(t *testing.T) {
 	r.must(nil, "up", r.cluster, "-f", file)
 	r.refused(fault.Exists, []string{"halts"}, "image", "save", "halts", r.cluster+"/a")
 	r.refused(fault.NotFound, []string{"no guest b"}, "image", "save", "copy", r.cluster+"/b")
+	r.refused(fault.NotFound, []string{"no disk e"}, "image", "save", "copy", r.cluster+"/a", "--disk", "e")
+	r.refused(fault.Invalid, []string{"no network with a gateway"}, "forward", r.cluster+"/a", "0:80")
 	var saved, again, original struct{ ID string }
 	r.must(&saved, "image", "save", "copy", r.cluster+"/a", "-o", "json")
 	ids := r.checkpointIDs()

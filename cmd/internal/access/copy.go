@@ -58,6 +58,16 @@ func (s *Session) CopyIn(ctx context.Context, from []string, to string, o CopyOp
 	})
 }
 
+// CheckSources returns the error that CopyIn would return for a missing source, without waiting for a login.
+func CheckSources(ctx context.Context, from []string) error {
+	for _, name := range from {
+		if _, err := (local{}).Stat(name); err != nil {
+			return local{}.failure(ctx, name, err)
+		}
+	}
+	return nil
+}
+
 // CopyOut is the reverse of CopyIn. The sources may be patterns. The guest cannot make it write outside to.
 func (s *Session) CopyOut(ctx context.Context, from []string, to string, o CopyOptions) (Copied, error) {
 	return s.copy(ctx, func(ctx context.Context, g inGuest, c *copier) error {

@@ -32,16 +32,23 @@ func NewPorts(op api.OperatorClient, g Guest, user string) *Ports {
 	return &Ports{op: op, guest: g, user: user}
 }
 
-// Check returns an error if the guest does not run, or refuses the login that one of the forwards needs. It leaves the
-// ports alone, whose services may start later. The login ends soon after ctx.
-func (p *Ports) Check(ctx context.Context, forwards []Forward) error {
+// Check returns an error if the guest does not run, has no gateway, or refuses the login that one of the forwards
+// needs. It calls loggingIn before that login, which ends soon after ctx. It leaves the ports alone, whose services may
+// start later.
+func (p *Ports) Check(ctx context.Context, forwards []Forward, loggingIn func()) error {
+	var port uint16
 	for _, f := range forwards {
 		if f.Loopback != "" {
+			loggingIn()
 			_, err := p.login(ctx)
 			return err
 		}
+		port = f.Port
 	}
-	trial, err := Dial(ctx, p.op, p.guest, 0)
+	if !p.guest.lacksGateway(ctx, p.op) { // otherwise its node explains why no port can be reached
+		port = 0
+	}
+	trial, err := Dial(ctx, p.op, p.guest, port)
 	if err != nil {
 		return err
 	}

@@ -34,12 +34,13 @@ func newCopyCommand(o *operator) *cobra.Command {
 One side is [USER@]CLUSTER[/GUESTS]:PATH, where GUESTS is a list such as
 g1,g[4-7]; without it, all are meant. A relative PATH starts in the user's home.
 Write ./ before a local name with a colon. Unless you name exactly one guest to
-copy from, each gets its own directory in DESTINATION.
+copy from, each gets its own directory in DESTINATION. Otherwise a directory
+that is to take several files must exist.
 
 A file gets its name only when it is complete, and keeps its permissions, its
 time and its holes. Of a growing file, you get a beginning. Symbolic links
-inside directories are copied as links. Patterns match as in a shell, so * does
-not match names that begin with a dot.`,
+inside directories are copied as links, and hard links as separate files.
+Patterns match as in a shell, so * does not match names that begin with a dot.`,
 		Example: `  fermata cp ./solver sim:/opt/
   fermata cp 'sim/g1:/scratch/*.h5' results/
   fermata cp sim:/var/log/solver.log logs`,
@@ -100,6 +101,9 @@ func parseCopy(args []string) (p copyPlan, err error) {
 
 func (o *operator) copy(ctx context.Context, conn *remote.Conn, p copyPlan) (view.Copies, error) {
 	guests, err := p.Guests(ctx, conn)
+	if err == nil && !p.out {
+		err = access.CheckSources(ctx, p.from)
+	}
 	if err != nil {
 		return view.Copies{}, err
 	}

@@ -22,8 +22,9 @@ import (
 const syncBudget = 5 * time.Minute
 
 // CheckpointFlushed takes a checkpoint in which the disks of a guest have all that it has written so far, and returns
-// its ID. If nobody can log in to the guest, it prints a warning, and takes the checkpoint all the same.
-func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest string) (id string, err error) {
+// its ID. It refuses a guest that lacks the disk, which may be empty for any. If nobody can log in to the guest, it
+// prints a warning, and takes the checkpoint all the same.
+func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, disk string) (id string, err error) {
 	o := &operator{op}
 	o.Env.OnInterrupt("the guests keep running")
 	err = o.call(ctx, "checkpoint "+cluster, func(conn *remote.Conn) error {
@@ -36,7 +37,11 @@ func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest st
 		case !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return g.GetName() == guest }):
 			return fault.New(fault.NotFound, "it has no guest %s", guest)
 		}
-		if err := syncDisks(ctx, conn, access.Guest{Cluster: cluster, Name: guest}); err != nil && ctx.Err() == nil {
+		g := access.Guest{Cluster: cluster, Name: guest}
+		if err := g.CheckDisk(c, disk); err != nil {
+			return err
+		}
+		if err := syncDisks(ctx, conn, g); err != nil && ctx.Err() == nil {
 			o.Env.Notice("warning: its disk may lack what guest %s has written last: run sync: %s",
 				guest, text.Shown(text.OneLine(err)))
 		}

@@ -67,9 +67,6 @@ func (o *operator) forward(ctx context.Context, conn *remote.Conn, sel access.Se
 	serving, ctx := errgroup.WithContext(ctx)
 	ports := access.NewPorts(conn, g, sel.User)
 	defer func() { _ = ports.Close() }() // it never fails
-	if err := ports.Check(ctx, all); err != nil {
-		return err
-	}
 	doc := view.Forwards{Cluster: g.Cluster, Guest: g.Name}
 	listeners := make([]*net.TCPListener, len(all))
 	for i, f := range all {
@@ -78,6 +75,9 @@ func (o *operator) forward(ctx context.Context, conn *remote.Conn, sel access.Se
 		}
 		defer func() { _ = listeners[i].Close() }()
 		doc.Ports = append(doc.Ports, view.Forward{Local: listeners[i].Addr().String(), Port: f.Port, Loopback: f.Loopback})
+	}
+	if err := ports.Check(ctx, all, func() { o.Env.Notice("logging in to %s", g) }); err != nil {
+		return err
 	}
 	if err := o.Print(doc); err != nil {
 		return err

@@ -83,7 +83,9 @@ func (o *operator) reboot(ctx context.Context, conn *remote.Conn, plan *reboot.P
 	if f.force {
 		err = plan.Reset(ctx)
 	} else {
-		o.Env.Notice("waiting up to %s for %s to shut down", f.timeout, g)
+		if plan.HasLogin { // otherwise it fails at once
+			o.Env.Notice("waiting up to %s for %s to shut down", f.timeout, g)
+		}
 		err = plan.Orderly(ctx, user, f.timeout)
 	}
 	if err != nil {

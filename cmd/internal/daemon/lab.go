@@ -57,6 +57,14 @@ with an optional :PORT. This machine's own addresses and link-local ones need an
 entry for that single address. Guests never reach its loopback or the lab's
 daemons.
 
+To try a batch job on node n1, do what a batch system would. The user must be
+able to run fermata, and to read the files that the specification names:
+  N=DIR/nodes/n1; chmod o+x DIR DIR/nodes $N
+  fermata job begin --job 1 --user alice --config $N/agent.yaml
+  nsenter -n -t $(cat $N/agent.pid) runuser -u alice -- \
+    env FERMATA_JOBS_DIR=$N/jobs fermata job run cluster.yaml --job 1
+  fermata job end --job 1 --config $N/agent.yaml
+
 With several coordinators, the lab runs three etcd members, for which it needs
 the program etcd. A silent leader is then replaced after half of --lease.`,
 		Example: `  fermata lab --dir /tmp/lab --nodes 3

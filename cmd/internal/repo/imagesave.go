@@ -16,7 +16,7 @@ import (
 )
 
 // Checkpointer takes a checkpoint of a cluster for the disks of one guest, and returns its ID.
-type Checkpointer func(ctx context.Context, op *verb.Operator, cluster, guest string) (id string, err error)
+type Checkpointer func(ctx context.Context, op *verb.Operator, cluster, guest, disk string) (id string, err error)
 
 // imageSave holds the flags and arguments of "image save".
 type imageSave struct {
@@ -49,7 +49,7 @@ The image has all files of the guest, also the keys of its cluster.`,
 				if err != nil {
 					return err
 				}
-				if s.checkpoint, err = take(ctx, o.Operator, s.checkpoint, s.guest); err != nil {
+				if s.checkpoint, err = take(ctx, o.Operator, s.checkpoint, s.guest, s.disk); err != nil {
 					return verb.Attempt(do, err)
 				}
 			}

@@ -146,7 +146,7 @@ func pick[T any](lacks, name string, all []T, nameOf func(T) string) (found T, e
 	if len(names) == 0 {
 		names = []string{"none"}
 	}
-	return found, fault.WithHint(fault.New(fault.NotFound, "%s %s", lacks, name), "it has "+strings.Join(names, ", "))
+	return found, fault.WithHint(fault.New(fault.NotFound, "%s", strings.TrimSpace(lacks+" "+name)), "it has "+strings.Join(names, ", "))
 }
 
 // object returns the disk's image of a kind.
