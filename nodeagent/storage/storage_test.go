@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -30,7 +31,12 @@ func TestRepository_NoticesALostMountAndItsReturn(t *testing.T) {
 			if err := os.Rename(from, to); err != nil {
 				t.Fatal(err)
 			}
-			return <-changes
+			select {
+			case problem := <-changes:
+				return problem
+			case <-time.After(2 * lookEvery):
+				return "no change"
+			}
 		}
 		if got := after(cfg.Dir, cfg.Dir+".away"); !strings.Contains(got, "no repository in "+cfg.Dir) {
 			t.Errorf("without its file system: %q", got)
