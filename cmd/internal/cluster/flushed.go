@@ -2,11 +2,7 @@ package cluster
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -17,9 +13,6 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
-
-// syncBudget limits the time that a guest may take to write its caches to its disks.
-const syncBudget = 5 * time.Minute
 
 // CheckpointFlushed takes a checkpoint in which the disks of a guest have all that it has written so far, and returns
 // its ID. It refuses a guest that lacks the disk, which may be empty for any. If nobody can log in to the guest, it
@@ -41,7 +34,7 @@ func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, d
 		if err := g.CheckDisk(c, disk); err != nil {
 			return err
 		}
-		if err := syncDisks(ctx, conn, g); err != nil && ctx.Err() == nil {
+		if err := access.SyncDisks(ctx, conn, g); err != nil && ctx.Err() == nil {
 			o.Env.Notice("warning: its disk may lack what guest %s has written last: run sync: %s",
 				guest, text.Shown(text.OneLine(err)))
 		}
@@ -54,18 +47,4 @@ func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, d
 		return err
 	})
 	return id, err
-}
-
-func syncDisks(ctx context.Context, conn *remote.Conn, g access.Guest) error {
-	ctx, cancel := context.WithTimeout(ctx, syncBudget)
-	defer cancel()
-	session, err := access.Login(ctx, conn, g, "")
-	if err != nil {
-		return err
-	}
-	status, err := session.Run(ctx, "sync", nil, io.Discard, io.Discard)
-	if err == nil && status != 0 {
-		err = fmt.Errorf("exit status %d", status)
-	}
-	return errors.Join(err, session.Close())
 }
