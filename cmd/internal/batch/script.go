@@ -34,8 +34,9 @@ need cloud_init, and a network with a gateway.
 
 Results are what is new or has changed in the working directory of any guest.
 Where guests disagree, or you have edited a file meanwhile, the other versions
-go to fermata-KEY.conflicts. A link to data that the command has written
-elsewhere in a guest brings that data, up to --link-limit.`
+go to fermata-KEY.conflicts. So does a file of yours that a result replaces,
+unless it was an input or you give --out. A link to data that the command has
+written elsewhere in a guest brings that data, up to --link-limit.`
 
 // scriptFlags are the flags that need a command.
 var scriptFlags = []string{

@@ -3,7 +3,6 @@ package results
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -31,6 +30,8 @@ type host struct {
 	owners map[string]owner      // by the name of a file; guarded by mu
 	dirs   map[string]string     // the names without symbolic links of directories in use; guarded by mu
 	modes  map[string]modeChange // that directories get at the end; guarded by mu
+
+	earlier []string // where keepEarlier has put files; guarded by mu
 }
 
 // owner is the result that has asked for a name first.
@@ -79,10 +80,8 @@ func (t taken) Error() string { return string(t) }
 func (h *host) amongNames(it item, try func(name string) error) (why string, _ error) {
 	for n := range maxAsides + 1 {
 		name := it.name
-		if n == 1 {
-			name = path.Join(h.aside, it.from.Name, it.name)
-		} else if n > 1 {
-			name = path.Join(fmt.Sprint(h.aside, ".", n), it.from.Name, it.name)
+		if n > 0 {
+			name = path.Join(h.nthAside(n), it.from.Name, it.name)
 		}
 		err := try(name)
 		if _, isTaken := errors.AsType[taken](err); !isTaken {
@@ -155,7 +154,7 @@ func (h *host) mayReplace(it item, wanted string, s spot) error {
 	isLink := s.there.Mode()&fs.ModeSymlink != 0
 	switch {
 	case !isLink && !s.there.Mode().IsRegular():
-		return taken("it is no file here")
+		return taken("it is a directory or a special file here")
 	case h.journal.isCopy(s.name, s.there):
 		return nil
 	case wanted != it.name:

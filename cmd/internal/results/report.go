@@ -23,6 +23,7 @@ type Report struct {
 
 	Left    []Left   // what is still only in the guests
 	Kept    []Kept   // what is aside
+	Earlier []string // where the files are that results have replaced, and that were no inputs
 	Missing []string // the patterns that match in no guest
 
 	Skipped []string // pipes, sockets and devices
@@ -89,6 +90,10 @@ func (r Report) Notices() (lines []string) {
 	}
 	if len(r.Leaving) > 0 {
 		lines = append(lines, "these links lead to nothing that the script has written, and stay links: "+Names(r.Leaving))
+	}
+	if len(r.Earlier) > 0 {
+		lines = append(lines, "results have replaced files that the guests did not have, which are now "+Names(r.Earlier)+
+			"; --in sends such a file, and --out replaces it")
 	}
 	kept := slices.SortedFunc(slices.Values(r.Kept), func(a, b Kept) int { return strings.Compare(a.As, b.As) })
 	for _, k := range kept[:min(len(kept), maxNamed)] {

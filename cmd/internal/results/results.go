@@ -88,6 +88,7 @@ func Collect(ctx context.Context, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	c.finish(ctx)
+	c.report.Earlier = h.earlier
 	return c.report, ctx.Err()
 }
 

@@ -45,9 +45,17 @@ var stories = map[string]story{
 		before: "for f in untouched changed result; do echo 0 >$f; done; touch -d tomorrow untouched; echo 0 >old",
 		in:     "untouched changed", g1: "for f in changed result old new; do echo 1 >$f; done",
 		meanwhile: "for f in untouched changed result new; do echo u >$f; done",
-		tree:      "aside/g1/changed=1 aside/g1/new=1 aside/g1/result=1 changed=u new=u old=1 result=u untouched=u",
-		notices:   "changed here|changed here|changed here",
+		tree: "aside/before.job/old=0 aside/g1/changed=1 aside/g1/new=1 aside/g1/result=1 " +
+			"changed=u new=u old=1 result=u untouched=u",
+		notices: "before.job/old|changed here|changed here|changed here",
 	},
+	"the script appends to a file that it was not given": {
+		before: "mkdir -p d aside/before.job/d; echo 0 >aside/before.job/d/rows; echo 1 | tee d/rows given same; : >empty",
+		in:     "given", g1: "mkdir d; echo 2 | tee -a d/rows empty; echo 2 >given; echo 1 >same",
+		tree:    "aside/before.job/d/rows=0 aside.2/before.job/d/rows=1 d/rows=2 empty=2 given=2 same=1",
+		notices: "are now aside.2/before.job/d/rows; --in",
+	},
+	"a pattern replaces an earlier result": {before: "echo 0 >a", out: "a", g1: "echo 1 >a", tree: "a=1"},
 	"an earlier job has put results aside": {
 		before: "mkdir -p aside/g2; echo 0 >aside/g2/log", g1: "echo 1 >log", g2: "echo 2 >log",
 		tree: "aside/g2/log=0 aside.2/g2/log=2 log=1", notices: "as aside.2/g2/log",
@@ -62,7 +70,7 @@ var stories = map[string]story{
 		before: "mkdir d; echo 0 | tee d/a f gone own", in: "d f gone",
 		g1:      "rm -r d f gone; echo 1 >d; mkdir f; echo 1 >f/x; ln -s /absent own",
 		tree:    "aside/g1/d=1 aside/g1/f/x=1 aside/g1/own->/absent d/a=0 f=0 gone=0 own=0",
-		notices: "stay links: own|it is no file here|f is no directory here|it is a file here",
+		notices: "stay links: own|it is a directory or|f is no directory here|it is a file here",
 	},
 	"stray entries block nothing": {
 		g1:   "ln -s gone dangling; mkfifo pipe; ln -s loop loop; ln -s /dev/null null; echo 1 >result",

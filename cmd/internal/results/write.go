@@ -45,6 +45,11 @@ func (h *host) put(it item, s spot, create func(part string) error) (err error) 
 	if now != nil && (s.there == nil || copyMark(s.name, now) != copyMark(s.name, s.there)) {
 		return errOvertaken
 	}
+	if now != nil {
+		if err := h.keepEarlier(it, s); err != nil {
+			return err
+		}
+	}
 	return h.root.Rename(part, s.name)
 }
 
