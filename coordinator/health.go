@@ -71,7 +71,7 @@ func (c *Coordinator) observe(l *leadership) {
 	l.term.Go(func() {
 		c.observer.Lead(l.term.Context(), observe.Leader{
 			Store: c.store, Nodes: l.nodes, History: l.history, Archive: c.archive,
-			LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Term: l.term, Repository: c.repository.Load,
+			LeaseTTL: c.cfg.NodeLeaseTTL, Clock: c.cfg.Clock, Term: l.term, Repository: &c.repository,
 		})
 	})
 }

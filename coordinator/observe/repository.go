@@ -107,7 +107,7 @@ func (r *repository) collect(s scrape, l Leader) {
 	size, recalled, at := r.size, r.recalled, r.verified
 	r.mu.Unlock()
 	if l.Repository != nil {
-		s.sight(l.Repository())
+		s.sight(l.Repository.Load())
 	}
 	if size != nil {
 		s.add(packs, float64(size.Packs))

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/jonboulle/clockwork"
@@ -30,8 +31,8 @@ type Leader struct {
 	LeaseTTL time.Duration
 	Clock    clockwork.Clock // that dates checkpoints
 
-	Term       *term.Term              // optional: for its duties
-	Repository func() *repowatch.Sight // optional: the latest look at the repository, or nil before the first
+	Term       *term.Term                       // optional: for its duties
+	Repository *atomic.Pointer[repowatch.Sight] // optional: the latest look, or nil before the first
 }
 
 // tenure is what an Observer knows while its coordinator leads.
@@ -46,7 +47,7 @@ func (l Leader) duties() *duty.Roster {
 	if l.Term == nil {
 		return &duty.Roster{}
 	}
-	return &l.Term.Duties
+	return l.Term.Duties
 }
 
 // Lead reports the state of clusters, nodes and the repository until ctx ends. Without metrics, it returns at once.

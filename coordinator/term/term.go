@@ -34,7 +34,7 @@ var ErrDeposed = fault.New(fault.Unavailable, "this coordinator no longer leads"
 type Term struct {
 	*admission
 
-	Duties duty.Roster // all periodic work of the term
+	Duties *duty.Roster // all periodic work of the term; immutable
 
 	store store.Store // immutable
 	fence store.Fence // immutable
@@ -51,7 +51,7 @@ type Term struct {
 
 // New begins a term that lasts until ctx ends.
 func New(ctx context.Context, s store.Store, f store.Fence) *Term {
-	return &Term{admission: newAdmission(), store: s, fence: f, ctx: ctx}
+	return &Term{admission: newAdmission(), Duties: &duty.Roster{}, store: s, fence: f, ctx: ctx}
 }
 
 // Context returns a context that ends with the leadership, with ErrDeposed as its cause.
