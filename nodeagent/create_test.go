@@ -102,12 +102,12 @@ func TestEnter_OldOrdersAreNotCarriedOut(t *testing.T) {
 	if err := <-errs; fault.ClassOf(err) != fault.Aborted {
 		t.Errorf("a call whose caller gave up: %v, want class aborted", err)
 	}
-	waits := make(chan struct{})
+	waits, deposed := make(chan struct{}), b.fence
 	go func() {
-		c, err := b.agent.host.Fence(t.Context(), "c", b.fence)
+		c, err := b.agent.host.Fence(t.Context(), "c", deposed)
 		close(waits)
 		if err == nil {
-			_, _, err = b.agent.host.Enter(t.Context(), c.Name, b.fence)
+			_, _, err = b.agent.host.Enter(t.Context(), c.Name, deposed)
 		}
 		errs <- err
 	}()
