@@ -35,12 +35,13 @@ need cloud_init, and a network with a gateway.
 Results are what is new or has changed in the working directory of any guest.
 Where guests disagree, or you have edited a file meanwhile, the other versions
 go to fermata-KEY.conflicts. So does a file of yours that a result replaces,
-unless it was an input or you give --out. A link to data that the command has
-written elsewhere in a guest brings that data, up to --link-limit.`
+unless it was an input or you give --replace. A link to data that the command
+has written elsewhere in a guest brings that data, up to --link-limit.`
 
 // scriptFlags are the flags that need a command.
 var scriptFlags = []string{
 	"in", "out", "env", "dir", "console", "boot-time", "follow-links", "link-limit", "allow-init-errors", "skip-guest",
+	"replace",
 }
 
 var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
@@ -59,6 +60,7 @@ func (s *script) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringArrayVar(&s.In, "in", nil, "`PATH` to copy to the guests; may be repeated")
 	f.StringArrayVar(&s.Out, "out", nil, "`PATTERN` to copy back (default: what is new)")
+	f.BoolVar(&s.Replace, "replace", false, "do not keep the files that results replace")
 	f.StringArrayVar(&s.variables, "env", nil, "`NAME[=VALUE]` of a variable for the command")
 	f.StringVar(&s.WorkDir, "dir", "job", "working `DIRECTORY` in the guests")
 	f.BoolVar(&s.console, "console", false, "copy the consoles to standard error")

@@ -65,7 +65,7 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 			}
 			return in, nil
 		},
-		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Unlisted: r.started.token == "",
+		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Replace: r.Replace, Unlisted: r.started.token == "",
 		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
 		Journal: r.journal(), History: history,
 	}

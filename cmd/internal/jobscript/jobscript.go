@@ -51,6 +51,7 @@ type Job struct {
 
 	FollowLinks bool     // links among the inputs are copied as their content
 	LinkLimit   int64    // see results.Config
+	Replace     bool     // see results.Config
 	SkipGuests  []string // their results are not wanted
 
 	BootTime        time.Duration // bounds the wait for cloud-init

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 
 	"fermata/protocol/fault"
 )
@@ -16,11 +17,10 @@ const (
 	maxEarlier = 10_000
 )
 
-// keepEarlier moves the file aside that a result is about to replace, if the guest never had it. The script may have
-// appended to that name, so the result may lack what the file holds. A pattern says that the user expects a new file.
+// keepEarlier moves the file aside that a result is about to replace, unless the guest was given that very file. The
+// script may have appended to the name, so the result may lack what the file holds.
 func (h *host) keepEarlier(it item, s spot) error {
-	_, wasStaged := it.staged()
-	if wasStaged || len(it.from.cfg.Out) > 0 || !s.there.Mode().IsRegular() || s.there.Size() == 0 ||
+	if it.from.cfg.Replace || it.isInput() || !s.there.Mode().IsRegular() || s.there.Size() == 0 ||
 		h.journal.isCopy(s.name, s.there) {
 		return nil
 	}
@@ -37,15 +37,15 @@ func (h *host) keepEarlier(it item, s spot) error {
 		} else if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := h.root.Rename(s.name, name); err != nil {
-			return err
-		}
-		h.mu.Lock()
-		h.earlier = append(h.earlier, name)
-		h.mu.Unlock()
-		return nil
+		h.journal.addEarlier(name)
+		return h.root.Rename(s.name, name)
 	}
 	return fault.New(fault.Exists, "%s has no place for its earlier version", h.aside)
+}
+
+// earlier returns the files that keepEarlier has moved, also in calls that were interrupted.
+func (h *host) earlier() []string {
+	return slices.DeleteFunc(h.journal.earlierFiles(), func(name string) bool { return !h.has(name) })
 }
 
 // nthAside returns the name of a directory for what cannot have its own name. n begins with 1.

@@ -30,8 +30,6 @@ type host struct {
 	owners map[string]owner      // by the name of a file; guarded by mu
 	dirs   map[string]string     // the names without symbolic links of directories in use; guarded by mu
 	modes  map[string]modeChange // that directories get at the end; guarded by mu
-
-	earlier []string // where keepEarlier has put files; guarded by mu
 }
 
 // owner is the result that has asked for a name first.

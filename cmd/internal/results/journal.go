@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -14,7 +15,8 @@ import (
 // edit, and would be fetched again. That is safe, so the journal is not synced, and its errors are ignored.
 //
 // Each line has the mark of a result in its guest and that of its copy, in hexadecimal, and two quoted strings: the
-// name of the copy, and why that is not its own. It is written before the copy gets that name.
+// name of the copy, and why that is not its own. It is written before the copy gets that name. A line
+// "earlier" has the quoted name to which keepEarlier is about to move a file.
 type journal struct {
 	path string
 
@@ -22,6 +24,7 @@ type journal struct {
 	file     *os.File         // nil until it is needed; guarded by mu
 	arrivals map[mark]arrival // by the mark of the result; guarded by mu
 	copies   map[mark]bool    // guarded by mu
+	earlier  []string         // guarded by mu
 }
 
 type arrival struct {
@@ -51,6 +54,8 @@ func readJournal(path string) *journal {
 		if err == nil && len(result) == len(mark{}) && len(copied) == len(mark{}) {
 			a.copy = mark(copied)
 			j.arrivals[mark(result)], j.copies[a.copy] = a, true
+		} else if _, err := fmt.Sscanf(line, "earlier %q", &a.name); err == nil {
+			j.earlier = append(j.earlier, a.name)
 		}
 	}
 	return j
@@ -62,12 +67,30 @@ func (j *journal) add(it item, s spot, info fs.FileInfo) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.arrivals[result], j.copies[a.copy] = a, true
+	j.write(fmt.Sprintf("%x %x %q %q", result[:], a.copy[:], a.name, a.why))
+}
+
+func (j *journal) addEarlier(name string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.earlier = append(j.earlier, name)
+	j.write(fmt.Sprintf("earlier %q", name))
+}
+
+// write adds a line. The caller holds mu.
+func (j *journal) write(line string) {
 	if j.file == nil {
 		_ = os.MkdirAll(filepath.Dir(j.path), 0o700)
 		j.file, _ = os.OpenFile(j.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	}
 	// The last line may have been cut short. The methods of a nil file fail.
-	_, _ = fmt.Fprintf(j.file, "\n%x %x %q %q", result[:], a.copy[:], a.name, a.why)
+	_, _ = j.file.WriteString("\n" + line)
+}
+
+func (j *journal) earlierFiles() []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Clone(j.earlier)
 }
 
 func (j *journal) arrivalOf(it item) (arrival, bool) {

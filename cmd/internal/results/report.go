@@ -92,8 +92,8 @@ func (r Report) Notices() (lines []string) {
 		lines = append(lines, "these links lead to nothing that the script has written, and stay links: "+Names(r.Leaving))
 	}
 	if len(r.Earlier) > 0 {
-		lines = append(lines, "results have replaced files that the guests did not have, which are now "+Names(r.Earlier)+
-			"; --in sends such a file, and --out replaces it")
+		lines = append(lines, "results have replaced files that were no inputs, which are now "+Names(r.Earlier)+
+			"; --in sends such a file to the guests, and --replace does not keep it")
 	}
 	kept := slices.SortedFunc(slices.Values(r.Kept), func(a, b Kept) int { return strings.Compare(a.As, b.As) })
 	for _, k := range kept[:min(len(kept), maxNamed)] {

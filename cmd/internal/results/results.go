@@ -38,7 +38,7 @@ type Guest struct {
 	Listing string
 }
 
-// Config holds what Collect needs. All fields but Out, Inputs, Baseline, Unlisted and Progress are required.
+// Config holds what Collect needs. All fields but Out, Inputs, Baseline, Progress and the switches are required.
 type Config struct {
 	Guests []Guest // where they disagree, the earlier one gets the name
 	Login  func(ctx context.Context, guest string) (Login, error)
@@ -48,6 +48,7 @@ type Config struct {
 	Out       []string // patterns for the results; none: all that is new or has changed
 	Inputs    []string // the names in HostDir that were copied to the guests
 	LinkLimit int64    // bytes that one link may bring from outside the working directory
+	Replace   bool     // files that were no inputs are not kept when results replace them
 	Unlisted  bool     // an earlier release has staged the job, so there are no listings
 
 	HostDir  string // absolute
@@ -88,7 +89,7 @@ func Collect(ctx context.Context, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	c.finish(ctx)
-	c.report.Earlier = h.earlier
+	c.report.Earlier = h.earlier()
 	return c.report, ctx.Err()
 }
 

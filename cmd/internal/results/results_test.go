@@ -22,6 +22,7 @@ import (
 type story struct {
 	before, in, out   string // a script, the inputs, and the patterns
 	g1, g2, meanwhile string
+	replace           bool
 	tree, notices     string
 }
 
@@ -55,7 +56,16 @@ var stories = map[string]story{
 		tree:    "aside/before.job/d/rows=0 aside.2/before.job/d/rows=1 d/rows=2 empty=2 given=2 same=1",
 		notices: "are now aside.2/before.job/d/rows; --in",
 	},
-	"a pattern replaces an earlier result": {before: "echo 0 >a", out: "a", g1: "echo 1 >a", tree: "a=1"},
+	"the script appends to a file that a pattern selects": {
+		before: "echo 0 >a", out: "a", g1: "echo 1 >>a", tree: "a=1 aside/before.job/a=0", notices: "before.job/a",
+	},
+	"the script appends to a file of the image": {
+		before: "echo 0 >a; : >../g1/job/a", g1: "echo 1 >>a", tree: "a=1 aside/before.job/a=0", notices: "before.job/a",
+	},
+	"the user wants earlier results replaced": {
+		before: "echo 0 | tee a b", replace: true, g1: "echo 1 | tee a b", meanwhile: "echo u >b",
+		tree: "a=1 aside/g1/b=1 b=u", notices: "changed here",
+	},
 	"an earlier job has put results aside": {
 		before: "mkdir -p aside/g2; echo 0 >aside/g2/log", g1: "echo 1 >log", g2: "echo 2 >log",
 		tree: "aside/g2/log=0 aside.2/g2/log=2 log=1", notices: "as aside.2/g2/log",
@@ -115,7 +125,8 @@ var stories = map[string]story{
 	},
 	"patterns select what was there before": {
 		before: "echo old >report; for g in g1 g2; do echo 0 | tee ../$g/job/report ../$g/job/a ../$g/job/b; done",
-		out:    "report a b", g1: "echo 1 >a", g2: "echo 2 >b", tree: "a=1 b=2 report=0",
+		out:    "report a b", g1: "echo 1 >a", g2: "echo 2 >b",
+		tree: "a=1 aside/before.job/report=old b=2 report=0", notices: "before.job/report",
 	},
 	"a link leads to links": {
 		g1: "mkdir ~/s; echo 1 >~/f; ln -s ~/f ~/s/l; ln -s ~/s s", tree: "s/l=1",
@@ -146,7 +157,7 @@ func bothTools(t *testing.T, test func(t *testing.T, r *rig)) {
 func (r *rig) play(s story) {
 	r.sh("host", s.before)
 	r.stage(s.in)
-	r.Out = strings.Fields(s.out)
+	r.Out, r.Replace = strings.Fields(s.out), s.replace
 	r.sh("g1/job", s.g1)
 	r.sh("g2/job", s.g2)
 	r.sh("host", s.meanwhile)
@@ -169,10 +180,10 @@ func TestCollect_EndsAsIfTheScriptHadRunHere(t *testing.T) {
 
 func TestCollect_MayBeInterruptedAtAnyCommand(t *testing.T) {
 	s := story{
-		before: "echo 0 | tee a edited", in: "a edited", meanwhile: "echo u >edited",
+		before: "echo 0 | tee a edited log", in: "a edited", meanwhile: "echo u >edited",
 		g1:   "echo 1 | tee a edited log ~/far; ln a hard; ln -s ~/far near; ln -s a soft",
 		g2:   "echo 2 | tee b log",
-		tree: "a=1 aside/g1/edited=1 aside/g2/log=2 b=2 edited=u hard=1 log=1 near=1 soft->a",
+		tree: "a=1 aside/before.job/log=0 aside/g1/edited=1 aside/g2/log=2 b=2 edited=u hard=1 log=1 near=1 soft->a",
 	}
 	for cut := int64(1); ; cut++ {
 		r := newRig(t, "")
@@ -189,7 +200,7 @@ func TestCollect_MayBeInterruptedAtAnyCommand(t *testing.T) {
 		} else if err == nil {
 			return
 		}
-		r.wantNotices(r.collect(), "changed here|another version")
+		r.wantNotices(r.collect(), "before.job/log|changed here|another version")
 		r.wantTree(s.tree)
 	}
 }

@@ -39,13 +39,17 @@ func (it item) untouched() bool {
 	return v == it.version
 }
 
-// isOriginal reports whether the item is an input that the script has left alone, and that the job's directory has.
-func (it item) isOriginal(h *host) bool {
-	return it.untouched() && h.has(it.name) && slices.ContainsFunc(it.from.cfg.Inputs, func(input string) bool {
+// isInput reports whether the guest has got a file of the item's name from the same place in the job's directory.
+func (it item) isInput() bool {
+	_, wasStaged := it.staged()
+	return wasStaged && slices.ContainsFunc(it.from.cfg.Inputs, func(input string) bool {
 		_, inside := below(input, it.name)
 		return inside || input == "."
 	})
 }
+
+// isOriginal reports whether the item is an input that the script has left alone, and that the job's directory has.
+func (it item) isOriginal(h *host) bool { return it.untouched() && it.isInput() && h.has(it.name) }
 
 // mayBeShared reports whether the item is a file of the first guest if it has the same name and version. Behind a link,
 // only the nanoseconds of its times show that.
