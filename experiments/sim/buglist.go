@@ -62,6 +62,15 @@ var roundBugs = []bug{
 	{"leave guests stopped after a restart", "I6", []edit{
 		{"protocol/round/member.go", `m.reason = "agent restarted"`, "$old; if $broken { return m, nil }"},
 	}},
+	{"keep the guests of a final round stopped without a limit", "I6", []edit{
+		{"protocol/round/member_stay.go", "m.stayTicks <= 0", "$old && !$broken"},
+	}},
+	{"leave the guests of a final round stopped after a restart", "I6", []edit{
+		{"protocol/round/member.go", "if j.Stays", "$old && !$broken"},
+	}},
+	{"say that guests stay after they were resumed", "I19", []edit{
+		{"protocol/round/member_stay.go", "m.stay, m.resumeAgain = waking, false", "if !$broken { $old }"},
+	}},
 }
 
 // The files that supervisionBugs change. The last two are the simulator's own version of steps that do I/O.

@@ -53,12 +53,19 @@ const (
 	// will not learn. The driver must not remove data from the repository, because the
 	// image may be committed. The next image builds on no earlier one. Not answered.
 	ForgetImage
+	// KeepStopped ends the cut of a final round in place of ResumeGuests. It checks that
+	// no guest has run since its point, and lets none run. Answered with GuestsKept.
+	KeepStopped
+	// DropGuests makes the driver forget that it has kept guests stopped, because they
+	// are about to be ended. Not answered.
+	DropGuests
 )
 
 // String returns the kind's name.
 func (k ActionKind) String() string {
 	return enumText("action", uint8(k), "None", "PrepareGuests", "GateAndDrain", "StopGuests", "CutGuests", "SendMarkers", "SaveState",
-		"RecordChannels", "ResumeGuests", "StartPersist", "KeepImage", "Abandon", "DiscardImage", "ForgetImage")
+		"RecordChannels", "ResumeGuests", "StartPersist", "KeepImage", "Abandon", "DiscardImage", "ForgetImage",
+		"KeepStopped", "DropGuests")
 }
 
 // Step returns the first step that the action carries out, for errors and progress
@@ -77,7 +84,7 @@ func (k ActionKind) Step() Step {
 		return StepSaveDevices
 	case RecordChannels:
 		return StepRecordChannels
-	case ResumeGuests:
+	case ResumeGuests, KeepStopped:
 		return StepResume
 	case StartPersist:
 		return StepPersist

@@ -146,6 +146,16 @@
 // up the older round. A member that has persisted but has not heard the outcome frees its memory and leaves the
 // repository alone (ForgetImage). Its next image does not build on an earlier one.
 //
+// # Final rounds (I19)
+//
+// With Options.Stay, the guests stay stopped after a barrier cut, also beyond Finish(committed). That is a lease. The
+// coordinator renews it with Prolong, and ends it with Wake. It also ends with its time, with an abort or a failure, with
+// a newer round and with the agent. Before the driver ends guests, it calls GiveUpGuests, so that they do not run once
+// more.
+//
+// The member writes its journal while the guests stay. If that hangs, it cannot resume them. So the driver renews the
+// deadline of its watchdog from the goroutine that calls Tick.
+//
 // # Budgets
 //
 // The Lead waits for the outcome record for the decide budget, and then asks for an abort. After another such

@@ -18,7 +18,7 @@ func TestProtocolDocument(t *testing.T) {
 			t.Errorf("step %q is not in the table of steps", s)
 		}
 	}
-	for i := 1; i <= 14; i++ {
+	for i := 1; i <= 19; i++ {
 		if !strings.Contains(doc, fmt.Sprintf("- **I%d** ", i)) {
 			t.Errorf("invariant I%d is not listed", i)
 		}

@@ -10,7 +10,7 @@ const (
 	MemberCutting                       // guests are being cut
 	MemberClosing                       // all guests have passed their points; waiting for saved state and markers
 	MemberClosed                        // state saved and channels closed; guests are being resumed if necessary
-	MemberResumed                       // guests run; waiting for Persist
+	MemberResumed                       // guests run, unless the round is final; waiting for Persist
 	MemberPersisting                    // guests run; the image is being written to the repository
 	MemberPersisted                     // the image is durable; the outcome is not known
 	MemberFinished                      // the outcome is known
@@ -53,4 +53,5 @@ type Journal struct {
 	Phase   MemberPhase
 	Outcome Outcome
 	Payload []byte // payload of PersistDone, to repeat the answer to Persist
+	Stays   bool   `json:",omitempty"` // a final round may still keep guests stopped
 }

@@ -67,6 +67,8 @@ type Member struct {
 	resumeAgain bool          // guests could not be resumed; try again
 	asked       map[Call]bool // calls that are not answered yet
 	payload     []byte        // payload of the answer to Persist
+	stay        stay
+	stayTicks   int // until guests that stay are resumed
 
 	unsaved       bool // the state has changed since the last journal
 	journalBroken bool // the journal could not be written since the last Tick
@@ -118,6 +120,10 @@ func RecoverMember(cfg MemberConfig, j Journal) (*Member, error) {
 		m.reason = "agent restarted"
 		m.act(ResumeGuests)
 		m.act(DiscardImage)
+	}
+	if j.Stays && m.phase != MemberFailing {
+		m.stay = waking
+		m.act(ResumeGuests)
 	}
 	return m, nil
 }
@@ -174,7 +180,7 @@ func isResume(a Action) bool { return a.Kind == ResumeGuests }
 func (m *Member) Journal() Journal {
 	return Journal{
 		Cluster: m.cfg.Cluster, Token: m.token, Epoch: m.epoch, Lead: m.lead,
-		Phase: m.phase, Outcome: m.outcome, Payload: m.payload,
+		Phase: m.phase, Outcome: m.outcome, Payload: m.payload, Stays: m.stay != noStay,
 	}
 }
 
@@ -239,6 +245,7 @@ func (m *Member) step(r Request) error {
 // Tick must be called once per tick, even while actions are in progress.
 func (m *Member) Tick() {
 	m.journalBroken = false
+	m.tickStay()
 	switch m.phase {
 	case MemberCutting, MemberClosing, MemberClosed:
 		m.ticks++
@@ -267,18 +274,18 @@ func (m *Member) Tick() {
 // as done (invariant I10).
 func (m *Member) fail(reason string) {
 	m.act(Abandon)
-	if m.holdsGuests() {
+	if m.Stopped() {
 		m.phase = MemberFailing
 		m.act(ResumeGuests)
 	} else {
 		m.phase = MemberFailed
 	}
-	m.reason, m.resumeAgain = reason, false
+	m.reason, m.resumeAgain, m.stay = reason, false, noStay
 	m.act(DiscardImage)
 	m.replyFailed()
 }
 
-// holdsGuests reports whether guests may be gated or stopped, or frames may be waiting for
+// holdsGuests reports whether guests may be gated or stopped for a cut, or frames may be waiting for
 // their cut.
 func (m *Member) holdsGuests() bool {
 	switch m.phase {

@@ -62,6 +62,10 @@ func (m *Member) closeIfComplete() {
 	}
 	m.phase = MemberClosed
 	m.act(RecordChannels)
+	if m.options.Stay > 0 {
+		m.act(KeepStopped)
+		return
+	}
 	m.act(ResumeGuests)
 }
 
@@ -97,6 +101,8 @@ func (m *Member) GuestsResumed(e Epoch) {
 		if m.abortAsked {
 			m.finish(Aborted)
 		}
+	default:
+		m.woken()
 	}
 }
 
@@ -123,5 +129,8 @@ func (m *Member) StepFailed(e Epoch, step Step, reason string) {
 		m.fail(step.Explain(reason))
 	case MemberFailing:
 		m.resumeAgain = m.resumeAgain || step == StepResume
+	default:
+		m.resumeAgain = m.resumeAgain || m.stay == waking && step == StepResume
+		m.wake(step.Explain(reason))
 	}
 }

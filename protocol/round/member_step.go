@@ -5,6 +5,8 @@ import (
 	"slices"
 )
 
+const abortedByLead = "aborted by the coordinator"
+
 func (m *Member) stepPrepare(r Request) error {
 	if r.Round.Epoch == m.epoch {
 		if m.phase == MemberIdle {
@@ -154,12 +156,15 @@ func (m *Member) stepFinish(r Request) error {
 		m.finish(Committed)
 	case m.phase == MemberFailing:
 		m.abortAsked = true
+	case m.stay != noStay:
+		m.abortAsked = true
+		m.wake(abortedByLead)
 	case m.holdsGuests():
 		m.abortAsked = true
-		m.fail("aborted by the coordinator")
+		m.fail(abortedByLead)
 	default:
 		if m.phase != MemberFailed {
-			m.fail("aborted by the coordinator")
+			m.fail(abortedByLead)
 		}
 		m.finish(Aborted)
 	}
@@ -177,6 +182,10 @@ func (m *Member) finish(o Outcome) {
 // outcome or is set aside, but the member does not know which outcome.
 func (m *Member) leave(newer Epoch) error {
 	reason := fmt.Sprintf("round %d has begun", newer)
+	if m.stay != noStay {
+		m.wake(reason)
+		return ErrBusy
+	}
 	switch m.phase {
 	case MemberIdle, MemberFinished, MemberFailed:
 	case MemberFailing:

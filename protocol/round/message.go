@@ -66,6 +66,9 @@ type Options struct {
 	GuestTimeout time.Duration `json:",omitempty"`
 	// Transient is set if the images go to the tiers of the nodes instead of the repository.
 	Transient Transient `json:",omitzero"`
+	// Stay makes the round a final one, unless it is 0. The guests then stay stopped after the cut, for this long and
+	// again after each Member.Prolong.
+	Stay time.Duration `json:",omitempty"`
 }
 
 // Transient holds a member's options for a transient checkpoint; see package tier.
@@ -87,6 +90,8 @@ func (o Options) Check() error {
 	switch {
 	case o.SkewBudget < 0:
 		return errors.New("skew budget is negative")
+	case o.Stay < 0 || o.Stay > 0 && o.Cut != CutBarrier:
+		return errors.New("a final checkpoint stops all guests at once, so its cut is a barrier")
 	case o.Audit && o.Mode == ModeStop:
 		return errors.New("audit checks the tracking of writes, which mode stop does not use")
 	case o.Audit && o.Full:

@@ -104,9 +104,13 @@ func (c *coordinator) nextRound() {
 		}
 		id := round.ID{Cluster: "c", Epoch: c.w.etcd.epoch + 1}
 		members := c.members()
+		options := round.Options{PauseBudget: pauseTicks, SkewBudget: skewTicks, Cut: round.Cut(c.w.rng.IntN(2))}
+		if c.w.chance(c.w.cfg.Final) {
+			options.Cut, options.Stay = round.CutBarrier, stayTicks
+			c.prolong(id.Epoch, c.token, members)
+		}
 		l, err := round.NewLead(round.LeadConfig{
-			Round: id, Token: c.token, Members: members,
-			Options: round.Options{PauseBudget: pauseTicks, SkewBudget: skewTicks, Cut: round.Cut(c.w.rng.IntN(2))}, Budgets: budgets,
+			Round: id, Token: c.token, Members: members, Options: options, Budgets: budgets,
 		})
 		if err != nil {
 			c.w.fail(err)

@@ -22,6 +22,7 @@ type link struct {
 // guest is the only guest of a node. It does nothing but send and receive frames.
 type guest struct {
 	stopped, gated bool
+	stays          round.Epoch            // the final round since whose cut it has not run; 0: none
 	epoch          round.Epoch            // its colour: the epoch of the last cut that it has passed
 	newest         round.Epoch            // newest colour of the frames that it has received
 	received       map[round.NodeID][]int // numbers of the frames received from each node, in order

@@ -181,7 +181,8 @@ func (n *node) pump() {
 			n.follow(r)
 			continue
 		}
-		if n.guest.gated || n.guest.stopped || slices.ContainsFunc(r.Actions, func(a round.Action) bool { return a.Kind == round.ResumeGuests }) {
+		inCut := (n.guest.gated || n.guest.stopped) && n.guest.stays == 0
+		if inCut || slices.ContainsFunc(r.Actions, func(a round.Action) bool { return a.Kind == round.ResumeGuests }) {
 			n.w.fail(fmt.Errorf("I12: %s has to write a journal before its guests run", n.name))
 		}
 		n.write(r)
@@ -246,11 +247,13 @@ func (n *node) expect(a round.Action, r round.MemberReady) {
 	switch a.Kind {
 	case round.GateAndDrain, round.CutGuests:
 		n.gatedAt = n.w.now
+	case round.KeepStopped:
+		n.w.check.ResumesComplete(n.name, a.Round.Epoch)
 	case round.ResumeGuests:
 		completes := slices.ContainsFunc(r.Actions, func(a round.Action) bool { return a.Kind == round.RecordChannels })
 		if completes {
 			n.w.check.ResumesComplete(n.name, a.Round.Epoch)
-		} else if n.guest.stopped || n.guest.gated {
+		} else if (n.guest.stopped || n.guest.gated) && n.guest.stays == 0 {
 			n.w.stats.SelfResumed++
 			n.w.check.ResumesEarly(n.name, a.Round.Epoch)
 		}
@@ -287,6 +290,12 @@ func (w *world) checkPauses() error {
 	const most = (pauseTicks+1)*(tick+1) + 20
 	for _, id := range w.names {
 		n := w.nodes[id]
+		if n.guest.stays != 0 || n.up && n.member.Stays(n.member.Epoch()) {
+			if err := n.checkStay(); err != nil {
+				return err
+			}
+			continue
+		}
 		if n.up && (n.guest.gated || n.guest.stopped) && w.now-n.gatedAt > most {
 			return fmt.Errorf("I6: the guest of %s has been stopped for %d time units, although its agent is up, in phase %s", id, w.now-n.gatedAt, n.member.Phase())
 		}

@@ -33,6 +33,7 @@ type Config struct {
 	StepFailure             int // per action
 	StoreLoss, JournalBreak int // per write: the repository's answer is lost, the journal is not written
 	SlowStep                int // per action: it takes longer than the pause budget
+	Final                   int // per round: it is a final one
 }
 
 // Storm returns a Config with random faults of many kinds. The seed determines it.
@@ -49,6 +50,7 @@ func Storm(seed uint64) Config {
 		CallLoss: some(200), CallDouble: some(200), LinkBreak: some(15),
 		MemberCrash: some(8), LeadCrash: some(6), Election: some(6), Cancellation: some(4),
 		StepFailure: some(30), StoreLoss: some(900), JournalBreak: some(200), SlowStep: some(30), Partition: some(8),
+		Final: some(700),
 	}
 }
 
@@ -66,6 +68,7 @@ const (
 	tick         Time = 10
 	pauseTicks        = 12
 	skewTicks         = 15
+	stayTicks         = 20
 	patience     Time = 60 // how long early frames wait; shorter than in reality, so that it sometimes ends
 	silenceTicks      = 200
 	callTimeout  Time = 60
@@ -83,6 +86,7 @@ type Stats struct {
 	FramesRecorded, JournalBreaks, BarrierCuts, CommitsFollowed int
 	ColouredCuts, EarlyFrames, PatienceEnds, Orphans            int
 	AbortsStored, SettledCommits, SettledAborts, Partitions     int
+	Stays, Prolonged, Woken, CommittedStays                     int
 }
 
 // Add adds o to s.
@@ -110,6 +114,10 @@ func (s *Stats) Add(o Stats) {
 	s.SettledCommits += o.SettledCommits
 	s.SettledAborts += o.SettledAborts
 	s.Partitions += o.Partitions
+	s.Stays += o.Stays
+	s.Prolonged += o.Prolonged
+	s.Woken += o.Woken
+	s.CommittedStays += o.CommittedStays
 }
 
 // Run simulates one run. It returns an error for the first violation of an invariant, with the
@@ -133,7 +141,7 @@ func Run(cfg Config) (Stats, error) {
 func Shrink(cfg Config) Config {
 	knobs := []*int{
 		&cfg.CallLoss, &cfg.CallDouble, &cfg.LinkBreak, &cfg.Partition, &cfg.MemberCrash, &cfg.LeadCrash, &cfg.Election, &cfg.Cancellation,
-		&cfg.StepFailure, &cfg.StoreLoss, &cfg.JournalBreak, &cfg.SlowStep,
+		&cfg.StepFailure, &cfg.StoreLoss, &cfg.JournalBreak, &cfg.SlowStep, &cfg.Final,
 	}
 	// lower sets a knob to a value, unless the run then succeeds.
 	lower := func(knob *int, to int) bool {

@@ -87,12 +87,18 @@ func (n *node) carryOut(a round.Action) (answer func(), failure string) {
 	case round.ResumeGuests:
 		n.resume()
 		answer = func() { n.member.GuestsResumed(e) }
+	case round.KeepStopped:
+		n.keepStopped(e)
+		answer = func() { n.member.GuestsKept(e) }
 	case round.StartPersist:
 		n.durable[e], n.saving = n.saving, nil
 		w.check.Persisted(n.name, e)
 		answer = func() { n.member.PersistDone(e, []byte("image")) }
 	case round.KeepImage:
 		w.check.Keeps(n.name, e)
+		if n.member.Stays(e) {
+			w.stats.CommittedStays++
+		}
 	case round.DiscardImage:
 		n.saving = nil
 		n.endCut()
@@ -161,7 +167,7 @@ func (n *node) resume() {
 
 // run lets the guest run.
 func (n *node) run() {
-	n.guest.stopped, n.guest.gated = false, false
+	n.guest.stopped, n.guest.gated, n.guest.stays = false, false, 0
 	n.deliver()
 }
 
