@@ -129,6 +129,28 @@ func (a *Agent) FinishRound(ctx context.Context, in *api.FinishRoundRequest) err
 	return failpoint.Inject(ctx, failpoint.AgentAfterFinish)
 }
 
+// StayRound prolongs or ends the stay of the guests after a final round's cut.
+func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.StayRoundReply, error) {
+	id := in.GetRound()
+	c, err := a.host.Fence(ctx, id.GetCluster(), id.GetFence())
+	if err != nil {
+		return nil, err
+	}
+	if id.GetEpoch() == 0 {
+		return nil, fault.New(fault.Invalid, "round: epoch missing")
+	}
+	epoch, token := round.Epoch(id.GetEpoch()), c.Token(id.GetFence())
+	reply := &api.StayRoundReply{Ended: c.EndedAt(epoch)}
+	switch r := c.Rounds(); {
+	case r == nil:
+	case in.GetResume():
+		err = r.Wake(ctx, epoch, token)
+	default:
+		reply.Paused, err = r.Prolong(ctx, epoch, token)
+	}
+	return reply, err
+}
+
 // persist sends req, a Persist call, and decodes its answer, the node's image.
 func persist(ctx context.Context, r guest.Rounds, req round.Request) (*api.NodeImage, error) {
 	payload, err := r.Call(ctx, req)

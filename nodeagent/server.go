@@ -91,6 +91,10 @@ func (s *nodeServer) PersistRound(req *api.PersistRoundRequest, stream grpc.Serv
 	return s.agent.PersistRound(stream.Context(), req, stream.Send)
 }
 
+func (s *nodeServer) StayRound(ctx context.Context, req *api.StayRoundRequest) (*api.StayRoundReply, error) {
+	return s.agent.StayRound(ctx, req)
+}
+
 func (s *nodeServer) FinishRound(ctx context.Context, req *api.FinishRoundRequest) (*api.FinishRoundReply, error) {
 	return &api.FinishRoundReply{}, s.agent.FinishRound(ctx, req)
 }

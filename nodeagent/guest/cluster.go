@@ -33,6 +33,7 @@ type Cluster struct {
 	memory share             // guarded by mu, except for its account
 	state  clusterState      // only apply changes it; guarded by mu
 	rounds Rounds            // the member of a created or active cluster; guarded by mu
+	final  round.Epoch       // see EndedAt; guarded by mu
 }
 
 // Rounds is the cluster's member in checkpoint rounds. Package member implements it.
@@ -44,6 +45,13 @@ type Rounds interface {
 	Progress() (done, total uint64)
 	// Fence tells the member the token of a newer coordinator.
 	Fence(ctx context.Context, t round.Token) error
+	// Prolong lets the guests stay paused after a final round's cut, and reports whether none has run since.
+	Prolong(ctx context.Context, e round.Epoch, t round.Token) (bool, error)
+	// Wake resumes those guests, and waits for that.
+	Wake(ctx context.Context, e round.Epoch, t round.Token) error
+	// GiveUpGuests keeps End from resuming those guests. It returns the epoch of the round since whose cut none has run,
+	// or 0.
+	GiveUpGuests(ctx context.Context) round.Epoch
 	// End aborts a round in progress and resumes its guests. The member then refuses further
 	// rounds.
 	//
@@ -200,6 +208,24 @@ func (c *Cluster) SetRounds(r Rounds) {
 	defer c.mu.Unlock()
 	c.apply(joinRounds)
 	c.rounds = r
+}
+
+// Doom must be called before guests are ended. Those that a final round keeps paused then do not run once more.
+func (c *Cluster) Doom(ctx context.Context) {
+	if r := c.Rounds(); r != nil {
+		if e := r.GiveUpGuests(ctx); e != 0 {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.final = e
+		}
+	}
+}
+
+// EndedAt reports whether this agent has doomed guests that had not run since the cut of a round.
+func (c *Cluster) EndedAt(e round.Epoch) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.final == e
 }
 
 // EndRounds ends the cluster's participation in rounds, if any. See Rounds.End.

@@ -42,6 +42,8 @@ type Machine interface {
 	// discards what is left of that work.
 	ReadyPause(ctx context.Context) error
 	ForgetPause()
+	// StillPaused reports whether nobody has resumed the guest since Stop.
+	StillPaused(ctx context.Context) (bool, error)
 	// CaptureDevices is SaveDevices, but leaves to its result what can be done after the pause.
 	CaptureDevices(ctx context.Context) (devstate.Captured, error)
 	// CanReloadDevices, Abandon and ReloadDevices load a device state into a machine that has run.

@@ -65,6 +65,7 @@ type state int
 
 const (
 	quiesced state = iota // nothing has been undone
+	kept                  // likewise, but Keep has been called
 	released              // After has been called
 	expired               // maxQuiesced has passed before that
 )
@@ -176,10 +177,19 @@ func (h *Hooks) After() {
 	}
 }
 
+// Keep says that the guest has had its cut, and stays paused. It then waits for After without a limit.
+func (h *Hooks) Keep() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.span != nil && h.span.state == quiesced {
+		h.span.state = kept
+	}
+}
+
 func (h *Hooks) end(s *span, how state) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s.state == quiesced && h.ctx.Err() == nil {
+	if (s.state == quiesced || s.state == kept && how == released) && h.ctx.Err() == nil {
 		s.state = how
 		h.undoing.Go(func() { h.undo(s) })
 	}

@@ -21,6 +21,14 @@ func (k *Keeper) Destroy(ctx context.Context, req *api.DestroyGuestsRequest) err
 	}
 	defer leave()
 	defer k.Host.Tell()
+	return k.end(ctx, c)
+}
+
+// end ends the cluster's rounds, and then its guests.
+//
+// Preconditions: the caller has the cluster's turn.
+func (k *Keeper) end(ctx context.Context, c *guest.Cluster) error {
+	c.Doom(ctx)
 	return k.destroy(ctx, c, c.EndRounds(ctx))
 }
 
@@ -125,7 +133,7 @@ func (k *Keeper) EndOlder(ctx context.Context, s *api.SupersededIncarnation) err
 		return nil
 	case older == len(guests):
 		defer k.Host.Tell()
-		return k.destroy(ctx, c, c.EndRounds(ctx))
+		return k.end(ctx, c)
 	}
 	// A new incarnation only starts when all guests of the previous one are gone. So the older
 	// guests here are leftovers whose removal failed.

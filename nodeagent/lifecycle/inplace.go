@@ -174,7 +174,8 @@ func (k *Keeper) retire(
 	for _, spec := range req.Guests {
 		names = append(names, spec.Name)
 	}
-	spoilt := k.Faults.End(ctx, c, names) // first, because a round may wait for them
+	c.Doom(ctx)
+	spoilt := k.Faults.End(ctx, c, names) // before the rounds, because one may wait for them
 	if ended := c.EndRounds(ctx); ended != nil {
 		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)
 	}

@@ -87,7 +87,7 @@ func (k *Keeper) EndOrphans(ctx context.Context) error {
 		}
 		if slices.ContainsFunc(c.All(), orphan) { // the holder of the turn may have replaced them
 			k.Host.Log.Info("destroying the guests of a job that has ended", "cluster", c.Name)
-			errs = append(errs, k.destroy(ctx, c, c.EndRounds(ctx)))
+			errs = append(errs, k.end(ctx, c))
 			k.Host.Tell()
 		}
 		c.EndTurn()

@@ -117,7 +117,7 @@ const readyPauseBudget = 2 * time.Second
 // readyPause does as much of a guest's pause beforehand as its machine can. A lean round does without: that
 // work takes QEMU several times as long as it spares the pause.
 func (s *session) readyPause(ctx context.Context, g *guestCut) error {
-	if s.pages.Lean {
+	if !s.gentle() {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, readyPauseBudget)

@@ -33,7 +33,7 @@ func hotPause(o round.Options, guests int) time.Duration {
 func (w *worker) study(ctx context.Context, s *session) error {
 	a := capture.Allowance{Pause: hotPause(s.options, len(s.guests)), KeepBytes: s.forecast.copies}
 	return s.each(ctx, "protect", func(ctx context.Context, g *guestCut) error {
-		if g.tracker == nil {
+		if g.tracker == nil || s.options.Stay > 0 { // a guest that stays paused needs no pre-images
 			return nil
 		}
 		return pacer.Background(func() error { return g.tracker.Study(ctx, a) })

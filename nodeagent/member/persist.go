@@ -38,7 +38,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		return nil, err
 	}
 	progress(0, s.rawBytes())
-	if !s.pages.Lean {
+	if s.gentle() {
 		s.node.Pacer.LetCatchUp(s.urgent)
 	}
 	meter := storage.NewMeter(s.rawBytes(), progress)
@@ -58,7 +58,9 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		if err != nil {
 			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
 		}
-		g.noteHook(g.Hooks.Await(ctx))
+		if g.phase == runs {
+			g.noteHook(g.Hooks.Await(ctx))
+		}
 		g.Image.Store(proto.CloneOf(gi))
 		image.Guests = append(image.Guests, gi)
 		image.Reports = append(image.Reports, g.report)
@@ -172,7 +174,7 @@ func (s *session) urgent() bool {
 // paced runs a piece of background work, and rests afterwards if running guests need the processors and
 // no guest waits for the work.
 func (s *session) paced(work func() error) error {
-	if s.pages.Lean {
+	if !s.gentle() {
 		return work()
 	}
 	return s.node.Pacer.Do(s.urgent, work)

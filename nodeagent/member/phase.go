@@ -25,7 +25,7 @@ type (
 	cutSession      struct{ *session } // each guest is saved and runs again
 	savedSession    struct{ *session } // the guests are saved, and the markers are sent
 	recordedSession struct{ *session } // the frames in flight are recorded
-	resumedSession  struct{ *session } // the guests run, and their image can be stored
+	resumedSession  struct{ *session } // the guests run or stay paused, and their image can be stored
 )
 
 // belongsTo reports whether s is the session of the round with the given epoch.

@@ -64,6 +64,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		}
 		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
+	if err := s.refuseStay(); err != nil {
+		return next, err
+	}
 	for _, g := range s.guests {
 		if err := s.borrow(ctx, g); err != nil {
 			return next, err

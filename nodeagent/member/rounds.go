@@ -13,6 +13,7 @@ import (
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
+	"fermata/protocol/wait"
 	"fermata/vmm/uffd"
 )
 
@@ -48,6 +49,7 @@ type Rounds struct {
 	member  *round.Member
 	waiting map[callKey][]chan answer   // calls that wait for their answer
 	class   map[round.Epoch]fault.Class // class of a round's first failure
+	renewed time.Time                   // see renewWatch
 }
 
 var _ guest.Rounds = (*Rounds)(nil)
@@ -106,6 +108,7 @@ func (r *Rounds) drainInputs(workDone <-chan struct{}) {
 func (r *Rounds) tick() {
 	before := r.member.Phase()
 	r.member.Tick()
+	r.renewWatch()
 	switch after := r.member.Phase(); {
 	case after == before:
 	case after == round.MemberFailing, after == round.MemberFailed:
@@ -246,21 +249,21 @@ func (r *Rounds) Progress() (done, total uint64) {
 
 // Call passes a coordinator's request to the state machine and waits for the answer.
 func (r *Rounds) Call(ctx context.Context, req round.Request) ([]byte, error) {
-	wait := make(chan answer, 1)
+	answered := make(chan answer, 1)
 	err := r.ask(ctx, func(m *round.Member) {
 		if err := m.Step(req); err != nil {
-			wait <- answer{err: roundFault(err)}
+			answered <- answer{err: roundFault(err)}
 			return
 		}
 		r.forsake(m.Epoch())
 		key := callKey{req.Call, req.Round.Epoch}
-		r.waiting[key] = append(r.waiting[key], wait)
+		r.waiting[key] = append(r.waiting[key], answered)
 	})
 	if err != nil {
 		return nil, err
 	}
 	select {
-	case a := <-wait:
+	case a := <-answered:
 		return a.payload, a.err
 	case <-r.stopped:
 		return nil, fault.Wrap(fault.Unavailable, errLeaving, "%s", req)
@@ -319,20 +322,12 @@ func (r *Rounds) awaitRunning(ctx context.Context) error {
 	if err := r.ask(ctx, fail); err != nil {
 		return err
 	}
-	ticker := time.NewTicker(roundTick / 5)
-	defer ticker.Stop()
-	for {
-		phase := make(chan round.MemberPhase, 1)
-		if err := r.ask(ctx, func(m *round.Member) { phase <- m.Phase() }); err != nil {
-			return err
-		}
-		if <-phase != round.MemberFailing {
-			return nil
-		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return fmt.Errorf("round of cluster %s did not resume its guests in time: %w", r.cluster.Name, ctx.Err())
-		}
+	err := wait.Until(ctx, roundTick/5, func() (bool, error) {
+		stopped, err := query(ctx, r, (*round.Member).Stopped)
+		return !stopped, err
+	})
+	if err != nil {
+		return fmt.Errorf("round of cluster %s did not resume its guests in time: %w", r.cluster.Name, err)
 	}
+	return nil
 }

@@ -127,6 +127,10 @@ func (s *session) borrow(ctx context.Context, g *guestCut) (err error) {
 	return err
 }
 
+// gentle reports whether the round takes longer so that running guests notice less of it. A lean round has too little
+// to do for that, and after a final one the guests do not run.
+func (s *session) gentle() bool { return !s.pages.Lean && s.options.Stay == 0 }
+
 // standing reports whether a guest may still be paused for this round.
 func (s *session) standing() bool {
 	return slices.ContainsFunc(s.guests, func(g *guestCut) bool { return g.phase == stopped })
@@ -137,13 +141,15 @@ func (s *session) standing() bool {
 // idempotent.
 func (s *session) discard() error {
 	s.endCut()
-	s.haste.End()
+	if !s.standing() { // otherwise resume does
+		s.haste.End()
+	}
 	var errs []error
 	for _, g := range s.guests {
 		if g.phase != stopped {
 			g.admitFaults()
+			g.Hooks.After() // in case the round has ended before the cut
 		}
-		g.Hooks.After() // in case the round has ended before the cut
 		g.Machine.ForgetPause()
 		for _, v := range g.volumes {
 			errs = append(errs, v.instant.Close(), v.Disarm())

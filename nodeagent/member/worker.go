@@ -87,11 +87,16 @@ func (w *worker) hand(actions []round.Action) {
 func (w *worker) settle(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = wait.Until(ctx, time.Millisecond, func() (bool, error) { // what is left then is cancelled
+	w.awaitIdle(ctx) // what is left then is cancelled
+}
+
+// awaitIdle reports whether all queued actions have ended before ctx.
+func (w *worker) awaitIdle(ctx context.Context) bool {
+	return wait.Until(ctx, time.Millisecond, func() (bool, error) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return !w.busy, nil
-	})
+	}) == nil
 }
 
 // run carries out actions until ctx ends. Then it resumes paused guests and frees all memory.
@@ -196,6 +201,7 @@ var successEvents = map[round.ActionKind]func(*round.Member, round.Epoch){
 	round.StopGuests:    (*round.Member).GuestsStopped,
 	round.SaveState:     (*round.Member).StateSaved,
 	round.ResumeGuests:  (*round.Member).GuestsResumed,
+	round.KeepStopped:   (*round.Member).GuestsKept,
 }
 
 // advance matches an action with the present phase, carries it out and returns the next phase.
@@ -232,6 +238,9 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 		if a.Kind == round.ResumeGuests {
 			return s.resumeGuests(ctx)
 		}
+		if a.Kind == round.KeepStopped {
+			return s.keepStopped(ctx)
+		}
 	case resumedSession:
 		if a.Kind == round.StartPersist {
 			return nil, w.persist(ctx, s, a.Round.Epoch)
@@ -246,6 +255,8 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 			return nil, nil
 		}
 		return nil, w.session.tryResume(ctx)
+	case round.DropGuests:
+		return nil, w.dropGuests()
 	case round.KeepImage:
 		return nil, errors.Join(w.discard(), w.chain.Commit(workerCtx, uint64(a.Round.Epoch)))
 	case round.DiscardImage, round.ForgetImage:

@@ -203,6 +203,19 @@ func (w *Watchdog) Hold(socket string, conn *os.File, budget time.Duration) erro
 	return err
 }
 
+// Prolong gives a guest that is held a new budget. It does nothing for other guests.
+func (w *Watchdog) Prolong(socket string, budget time.Duration) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	h, isHeld := w.held[socket]
+	if !isHeld {
+		return nil
+	}
+	h.deadline = time.Now().Add(budget)
+	w.held[socket] = h
+	return w.say(h.request(socket))
+}
+
 // Release reports that the guest behind the socket runs again.
 func (w *Watchdog) Release(socket string) error {
 	w.mu.Lock()

@@ -6,6 +6,7 @@ const (
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFaults         = "faults"          // the calls BeginFault and ReadFaults
 	FeatureFencing        = "fencing"         // CreateGuestsRequest.fencing
+	FeatureFinal          = "final"           // PrepareRoundRequest.stay_ms, and the call StayRound
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureLazyMemory     = "lazy-memory"     // memory, in_place, share_memory and new_generation of CreateGuestsRequest
@@ -24,7 +25,7 @@ func Features() []string {
 		FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
-		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts,
+		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal,
 	}
 }
 

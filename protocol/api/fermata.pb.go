@@ -348,6 +348,8 @@ const (
 	ClusterState_CLUSTER_STATE_DEGRADED ClusterState = 6
 	// The cluster should run, but all guests have ended.
 	ClusterState_CLUSTER_STATE_ENDED ClusterState = 7
+	// A node has left, so the cluster was saved and stopped. It restarts by itself when there is room.
+	ClusterState_CLUSTER_STATE_WAITING ClusterState = 8
 )
 
 // Enum value maps for ClusterState.
@@ -361,6 +363,7 @@ var (
 		5: "CLUSTER_STATE_BROKEN",
 		6: "CLUSTER_STATE_DEGRADED",
 		7: "CLUSTER_STATE_ENDED",
+		8: "CLUSTER_STATE_WAITING",
 	}
 	ClusterState_value = map[string]int32{
 		"CLUSTER_STATE_UNSPECIFIED": 0,
@@ -371,6 +374,7 @@ var (
 		"CLUSTER_STATE_BROKEN":      5,
 		"CLUSTER_STATE_DEGRADED":    6,
 		"CLUSTER_STATE_ENDED":       7,
+		"CLUSTER_STATE_WAITING":     8,
 	}
 )
 
@@ -2236,7 +2240,10 @@ type CheckpointRequest struct {
 	FinishByUnixNs int64 `protobuf:"varint,9,opt,name=finish_by_unix_ns,json=finishByUnixNs,proto3" json:"finish_by_unix_ns,omitempty"`
 	// transient returns as soon as the checkpoint is in the tiers of the nodes and their partners. If the tiers cannot
 	// take it, the checkpoint is a stable one, and has a warning that says why.
-	Transient     bool `protobuf:"varint,10,opt,name=transient,proto3" json:"transient,omitempty"`
+	Transient bool `protobuf:"varint,10,opt,name=transient,proto3" json:"transient,omitempty"`
+	// then_stop asks for a final checkpoint: the guests stay paused from the cut until the commit, and are then ended.
+	// After a failure, or at finish_by_unix_ns, they run again. If the result has no error, see Checkpoint.final.
+	ThenStop      bool `protobuf:"varint,11,opt,name=then_stop,json=thenStop,proto3" json:"then_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2337,6 +2344,13 @@ func (x *CheckpointRequest) GetFinishByUnixNs() int64 {
 func (x *CheckpointRequest) GetTransient() bool {
 	if x != nil {
 		return x.Transient
+	}
+	return false
+}
+
+func (x *CheckpointRequest) GetThenStop() bool {
+	if x != nil {
+		return x.ThenStop
 	}
 	return false
 }
@@ -3103,9 +3117,12 @@ func (x *CordonNodeRequest) GetReason() string {
 }
 
 type DrainNodeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // for the cordon
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // for the cordon
+	// within_ms is the time after which the node may be gone. All clusters are then saved at once, and those without room
+	// wait for it. 0: there is no hurry, and such clusters stay.
+	WithinMs      uint64 `protobuf:"varint,3,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3154,10 +3171,20 @@ func (x *DrainNodeRequest) GetReason() string {
 	return ""
 }
 
+func (x *DrainNodeRequest) GetWithinMs() uint64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
 type DrainReport struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Clusters      []*DrainedCluster      `protobuf:"bytes,2,rep,name=clusters,proto3" json:"clusters,omitempty"` // all that had guests on the node
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Node     string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Clusters []*DrainedCluster      `protobuf:"bytes,2,rep,name=clusters,proto3" json:"clusters,omitempty"` // all that had guests on the node
+	// parts are the other clusters of whose transient checkpoints the node had copies. checkpoint_id needs it no more.
+	Parts         []*DrainedCluster `protobuf:"bytes,3,rep,name=parts,proto3" json:"parts,omitempty"`
+	WithinMs      uint64            `protobuf:"varint,4,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"` // of the request, if the coordinator knows that field
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3206,11 +3233,29 @@ func (x *DrainReport) GetClusters() []*DrainedCluster {
 	return nil
 }
 
+func (x *DrainReport) GetParts() []*DrainedCluster {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+func (x *DrainReport) GetWithinMs() uint64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
 type DrainedCluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	CheckpointId  string                 `protobuf:"bytes,2,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // from which it was restarted on other nodes
-	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                               // why it was not moved; empty: it was
+	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                               // why it was neither moved nor saved; empty: it was
+	Waiting       string                 `protobuf:"bytes,4,opt,name=waiting,proto3" json:"waiting,omitempty"`                               // why it has not been restarted, although it was saved and stopped; empty: it has been
+	Final         bool                   `protobuf:"varint,5,opt,name=final,proto3" json:"final,omitempty"`                                  // as in Checkpoint
+	NotFinal      string                 `protobuf:"bytes,6,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"`             // likewise; empty if another command has saved the cluster
+	NotDurable    bool                   `protobuf:"varint,7,opt,name=not_durable,json=notDurable,proto3" json:"not_durable,omitempty"`      // the checkpoint is only in the tiers so far
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3264,6 +3309,34 @@ func (x *DrainedCluster) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *DrainedCluster) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *DrainedCluster) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
+}
+
+func (x *DrainedCluster) GetNotFinal() string {
+	if x != nil {
+		return x.NotFinal
+	}
+	return ""
+}
+
+func (x *DrainedCluster) GetNotDurable() bool {
+	if x != nil {
+		return x.NotDurable
+	}
+	return false
 }
 
 type ForgetNodeRequest struct {
@@ -5447,6 +5520,7 @@ type Cluster struct {
 	Job            *Job            `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`                                                  // that has the cluster, or had it last; absent if the cluster belongs to no job
 	JobEndedUnixNs int64           `protobuf:"varint,14,opt,name=job_ended_unix_ns,json=jobEndedUnixNs,proto3" json:"job_ended_unix_ns,omitempty"` // 0 while that job runs
 	Tier           *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                // absent unless the cluster has transient checkpoints, or a schedule for them
+	WaitsWith      string          `protobuf:"bytes,16,opt,name=waits_with,json=waitsWith,proto3" json:"waits_with,omitempty"`                     // ID of the checkpoint that has saved it from a node that left; empty: it has run since
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -5584,6 +5658,13 @@ func (x *Cluster) GetTier() *TierStatus {
 		return x.Tier
 	}
 	return nil
+}
+
+func (x *Cluster) GetWaitsWith() string {
+	if x != nil {
+		return x.WaitsWith
+	}
+	return ""
 }
 
 type GuestStatus struct {
@@ -6010,13 +6091,17 @@ type Checkpoint struct {
 	Networks        []string `protobuf:"bytes,22,rep,name=networks,proto3" json:"networks,omitempty"` // networks whose frames in flight are in the checkpoint
 	// off_fabric lists the guests with networks outside the fabric. Frames in flight on those
 	// networks are in no checkpoint, and nobody can count them.
-	OffFabric     []string `protobuf:"bytes,23,rep,name=off_fabric,json=offFabric,proto3" json:"off_fabric,omitempty"`
-	Unrecorded    []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                    // networks that are bridges of the nodes, so their frames are not recorded
-	EstimateUs    uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
-	Warnings      []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // problems that did not abort the checkpoint
-	Level         string   `protobuf:"bytes,27,opt,name=level,proto3" json:"level,omitempty"`                              // "transient" if it is only in the tiers of nodes; empty: it is stable, in the repository
-	Since         uint64   `protobuf:"varint,40,opt,name=since,proto3" json:"since,omitempty"`                             // epoch in which the incarnation began of which it was taken; 0: unknown
-	Origin        string   `protobuf:"bytes,41,opt,name=origin,proto3" json:"origin,omitempty"`                            // ID of the checkpoint from which that was restarted or branched; empty: it was booted
+	OffFabric  []string `protobuf:"bytes,23,rep,name=off_fabric,json=offFabric,proto3" json:"off_fabric,omitempty"`
+	Unrecorded []string `protobuf:"bytes,24,rep,name=unrecorded,proto3" json:"unrecorded,omitempty"`                    // networks that are bridges of the nodes, so their frames are not recorded
+	EstimateUs uint64   `protobuf:"varint,25,opt,name=estimate_us,json=estimateUs,proto3" json:"estimate_us,omitempty"` // durable_us, as the cost model had expected it; 0: no estimate was recorded
+	Warnings   []string `protobuf:"bytes,26,rep,name=warnings,proto3" json:"warnings,omitempty"`                        // problems that did not abort the checkpoint
+	Level      string   `protobuf:"bytes,27,opt,name=level,proto3" json:"level,omitempty"`                              // "transient" if it is only in the tiers of nodes; empty: it is stable, in the repository
+	Since      uint64   `protobuf:"varint,40,opt,name=since,proto3" json:"since,omitempty"`                             // epoch in which the incarnation began of which it was taken; 0: unknown
+	Origin     string   `protobuf:"bytes,41,opt,name=origin,proto3" json:"origin,omitempty"`                            // ID of the checkpoint from which that was restarted or branched; empty: it was booted
+	// Only the answer to a request with then_stop has these fields.
+	Final         bool   `protobuf:"varint,42,opt,name=final,proto3" json:"final,omitempty"`                      // the guests have ended, and have not run after the cut
+	NotFinal      string `protobuf:"bytes,43,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"` // why final is not set
+	Stopped       bool   `protobuf:"varint,44,opt,name=stopped,proto3" json:"stopped,omitempty"`                  // the guests have ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6252,6 +6337,27 @@ func (x *Checkpoint) GetOrigin() string {
 		return x.Origin
 	}
 	return ""
+}
+
+func (x *Checkpoint) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
+}
+
+func (x *Checkpoint) GetNotFinal() string {
+	if x != nil {
+		return x.NotFinal
+	}
+	return ""
+}
+
+func (x *Checkpoint) GetStopped() bool {
+	if x != nil {
+		return x.Stopped
+	}
+	return false
 }
 
 // GuestReport describes how one guest was captured in a checkpoint.
@@ -8006,6 +8112,146 @@ func (x *UplinkStatus) GetFramesSpoofed() uint64 {
 	return 0
 }
 
+type LeaveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                          // must be the name in the agent's certificate
+	WithinMs      uint64                 `protobuf:"varint,2,opt,name=within_ms,json=withinMs,proto3" json:"within_ms,omitempty"` // as in DrainNodeRequest, but not 0
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaveRequest) Reset() {
+	*x = LeaveRequest{}
+	mi := &file_fermata_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaveRequest) ProtoMessage() {}
+
+func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
+func (*LeaveRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *LeaveRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *LeaveRequest) GetWithinMs() uint64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
+type ReturnRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // as in LeaveRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReturnRequest) Reset() {
+	*x = ReturnRequest{}
+	mi := &file_fermata_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReturnRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReturnRequest) ProtoMessage() {}
+
+func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
+func (*ReturnRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *ReturnRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+type ReturnReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cordon        string                 `protobuf:"bytes,1,opt,name=cordon,proto3" json:"cordon,omitempty"` // that remains
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReturnReply) Reset() {
+	*x = ReturnReply{}
+	mi := &file_fermata_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReturnReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReturnReply) ProtoMessage() {}
+
+func (x *ReturnReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
+func (*ReturnReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *ReturnReply) GetCordon() string {
+	if x != nil {
+		return x.Cordon
+	}
+	return ""
+}
+
 type RegisterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // its name must be the name in the agent's certificate
@@ -8019,7 +8265,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8031,7 +8277,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8044,7 +8290,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -8085,7 +8331,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8097,7 +8343,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8110,7 +8356,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -8161,7 +8407,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8173,7 +8419,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8186,7 +8432,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -8224,7 +8470,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8236,7 +8482,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8249,7 +8495,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -8275,7 +8521,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8287,7 +8533,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8300,7 +8546,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -8329,7 +8575,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8341,7 +8587,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8354,7 +8600,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -8432,7 +8678,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8444,7 +8690,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8457,7 +8703,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -8495,7 +8741,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8753,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +8766,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *FaultState) GetId() string {
@@ -8569,7 +8815,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +8827,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +8840,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8627,7 +8873,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8885,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8652,7 +8898,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8702,7 +8948,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8714,7 +8960,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8727,7 +8973,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -8932,7 +9178,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8944,7 +9190,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8957,7 +9203,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -9001,7 +9247,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9013,7 +9259,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9026,7 +9272,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -9069,7 +9315,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9327,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9340,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *User) GetUid() uint32 {
@@ -9132,7 +9378,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9144,7 +9390,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9157,7 +9403,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -9206,7 +9452,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9218,7 +9464,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9231,7 +9477,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -9283,7 +9529,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9295,7 +9541,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9308,7 +9554,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -9417,7 +9663,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9429,7 +9675,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9442,7 +9688,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *NICSpec) GetName() string {
@@ -9494,7 +9740,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9752,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9765,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *Peer) GetNode() string {
@@ -9554,7 +9800,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9566,7 +9812,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9579,7 +9825,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9626,7 +9872,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9638,7 +9884,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9651,7 +9897,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -9781,7 +10027,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9793,7 +10039,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9806,7 +10052,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -9841,7 +10087,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9853,7 +10099,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9866,7 +10112,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -9910,7 +10156,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9922,7 +10168,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9935,7 +10181,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -10021,7 +10267,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10033,7 +10279,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10046,7 +10292,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -10080,7 +10326,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10092,7 +10338,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10105,7 +10351,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -10131,7 +10377,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10143,7 +10389,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10156,7 +10402,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -10176,7 +10422,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10434,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10201,7 +10447,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -10227,7 +10473,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10239,7 +10485,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10252,7 +10498,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -10272,7 +10518,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10284,7 +10530,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10297,7 +10543,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -10322,7 +10568,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10334,7 +10580,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10347,7 +10593,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -10362,7 +10608,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10374,7 +10620,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10387,7 +10633,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -10432,13 +10678,14 @@ type PrepareRoundRequest struct {
 	ReportAfterMs  uint64          `protobuf:"varint,20,opt,name=report_after_ms,json=reportAfterMs,proto3" json:"report_after_ms,omitempty"`
 	GuestTimeoutMs uint64          `protobuf:"varint,21,opt,name=guest_timeout_ms,json=guestTimeoutMs,proto3" json:"guest_timeout_ms,omitempty"` // see the specification's key; mode auto keeps its pause far below it; 0: none
 	Transient      *TransientRound `protobuf:"bytes,22,opt,name=transient,proto3" json:"transient,omitempty"`                                    // absent: the round writes to the repository
+	StayMs         uint64          `protobuf:"varint,23,opt,name=stay_ms,json=stayMs,proto3" json:"stay_ms,omitempty"`                           // the guests stay paused for this long after the cut, and after each StayRound; 0: they do not
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10450,7 +10697,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10463,7 +10710,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10564,6 +10811,13 @@ func (x *PrepareRoundRequest) GetTransient() *TransientRound {
 	return nil
 }
 
+func (x *PrepareRoundRequest) GetStayMs() uint64 {
+	if x != nil {
+		return x.StayMs
+	}
+	return 0
+}
+
 type PrepareRoundReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Preparing     bool                   `protobuf:"varint,10,opt,name=preparing,proto3" json:"preparing,omitempty"`                  // the guests are not ready yet, and the caller has to repeat the call
@@ -10575,7 +10829,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10587,7 +10841,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10600,7 +10854,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10637,7 +10891,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10649,7 +10903,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10662,7 +10916,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10694,7 +10948,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10706,7 +10960,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10719,7 +10973,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 type PersistRoundRequest struct {
@@ -10731,7 +10985,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10743,7 +10997,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10756,7 +11010,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -10777,7 +11031,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10789,7 +11043,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10802,7 +11056,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -10844,7 +11098,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10856,7 +11110,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10869,7 +11123,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -10959,7 +11213,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10971,7 +11225,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10984,7 +11238,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -11064,7 +11318,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11076,7 +11330,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11089,7 +11343,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -11142,7 +11396,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11154,7 +11408,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11167,7 +11421,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -11222,7 +11476,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11234,7 +11488,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11247,7 +11501,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -11272,7 +11526,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11284,7 +11538,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11297,7 +11551,112 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
+}
+
+type StayRoundRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Round         *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
+	Resume        bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"` // the call returns when the guests run; otherwise they stay for another stay_ms
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StayRoundRequest) Reset() {
+	*x = StayRoundRequest{}
+	mi := &file_fermata_proto_msgTypes[141]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StayRoundRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StayRoundRequest) ProtoMessage() {}
+
+func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[141]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
+func (*StayRoundRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{141}
+}
+
+func (x *StayRoundRequest) GetRound() *Round {
+	if x != nil {
+		return x.Round
+	}
+	return nil
+}
+
+func (x *StayRoundRequest) GetResume() bool {
+	if x != nil {
+		return x.Resume
+	}
+	return false
+}
+
+// StayRoundReply has neither field set if a guest may have run since the round's cut.
+type StayRoundReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"` // all guests have been paused since the cut
+	Ended         bool                   `protobuf:"varint,2,opt,name=ended,proto3" json:"ended,omitempty"`   // they were paused from the cut until the node ended them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StayRoundReply) Reset() {
+	*x = StayRoundReply{}
+	mi := &file_fermata_proto_msgTypes[142]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StayRoundReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StayRoundReply) ProtoMessage() {}
+
+func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[142]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
+func (*StayRoundReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{142}
+}
+
+func (x *StayRoundReply) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *StayRoundReply) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
 }
 
 type DrainCheckpointRequest struct {
@@ -11309,7 +11668,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11321,7 +11680,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11334,7 +11693,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -11362,7 +11721,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11374,7 +11733,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11387,7 +11746,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -11468,7 +11827,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11480,7 +11839,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11493,7 +11852,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -11550,7 +11909,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11562,7 +11921,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11575,7 +11934,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -11613,7 +11972,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11625,7 +11984,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11638,7 +11997,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -11688,7 +12047,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11700,7 +12059,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11713,7 +12072,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -11747,7 +12106,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11759,7 +12118,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11772,7 +12131,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -11802,7 +12161,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11814,7 +12173,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11827,7 +12186,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -11869,7 +12228,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11881,7 +12240,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11894,7 +12253,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -11927,7 +12286,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11939,7 +12298,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11952,7 +12311,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -11972,7 +12331,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11984,7 +12343,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11997,7 +12356,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -12025,7 +12384,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12037,7 +12396,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12050,7 +12409,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -12076,7 +12435,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12088,7 +12447,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12101,7 +12460,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -12121,7 +12480,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12133,7 +12492,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12146,7 +12505,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -12171,7 +12530,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12183,7 +12542,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12196,7 +12555,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 type KeepPartRequest struct {
@@ -12210,7 +12569,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12222,7 +12581,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12235,7 +12594,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -12270,7 +12629,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12282,7 +12641,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12295,7 +12654,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -12322,7 +12681,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12334,7 +12693,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12347,7 +12706,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -12374,7 +12733,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12386,7 +12745,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12399,7 +12758,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -12427,7 +12786,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12439,7 +12798,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12452,7 +12811,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -12485,7 +12844,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12497,7 +12856,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12510,7 +12869,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -12649,7 +13008,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x1a\n" +
 	"\battempts\x18\x06 \x01(\rR\battempts\x12 \n" +
 	"\fnext_unix_ns\x18\a \x01(\x03R\n" +
-	"nextUnixNs\"\xdd\x02\n" +
+	"nextUnixNs\"\xfa\x02\n" +
 	"\x11CheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12)\n" +
@@ -12662,7 +13021,8 @@ const file_fermata_proto_rawDesc = "" +
 	"request_id\x18\b \x01(\tR\trequestId\x12)\n" +
 	"\x11finish_by_unix_ns\x18\t \x01(\x03R\x0efinishByUnixNs\x12\x1c\n" +
 	"\ttransient\x18\n" +
-	" \x01(\bR\ttransientB\x06\n" +
+	" \x01(\bR\ttransient\x12\x1b\n" +
+	"\tthen_stop\x18\v \x01(\bR\bthenStopB\x06\n" +
 	"\x04_cut\"3\n" +
 	"\x17CancelCheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"\x17\n" +
@@ -12721,17 +13081,25 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11CordonNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bcordoned\x18\x02 \x01(\bR\bcordoned\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\">\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"[\n" +
 	"\x10DrainNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"Y\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
+	"\twithin_ms\x18\x03 \x01(\x04R\bwithinMs\"\xa8\x01\n" +
 	"\vDrainReport\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x126\n" +
-	"\bclusters\x18\x02 \x03(\v2\x1a.fermata.v1.DrainedClusterR\bclusters\"c\n" +
+	"\bclusters\x18\x02 \x03(\v2\x1a.fermata.v1.DrainedClusterR\bclusters\x120\n" +
+	"\x05parts\x18\x03 \x03(\v2\x1a.fermata.v1.DrainedClusterR\x05parts\x12\x1b\n" +
+	"\twithin_ms\x18\x04 \x01(\x04R\bwithinMs\"\xd1\x01\n" +
 	"\x0eDrainedCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12\x18\n" +
-	"\aproblem\x18\x03 \x01(\tR\aproblem\"'\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x18\n" +
+	"\awaiting\x18\x04 \x01(\tR\awaiting\x12\x14\n" +
+	"\x05final\x18\x05 \x01(\bR\x05final\x12\x1b\n" +
+	"\tnot_final\x18\x06 \x01(\tR\bnotFinal\x12\x1f\n" +
+	"\vnot_durable\x18\a \x01(\bR\n" +
+	"notDurable\"'\n" +
 	"\x11ForgetNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
 	"\x0fForgetNodeReply\"\x17\n" +
@@ -12905,7 +13273,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\x85\x05\n" +
+	"\x06result\"\xa4\x05\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -12922,7 +13290,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\brecovery\x18\f \x01(\v2\x1a.fermata.v1.RecoveryStatusR\brecovery\x12!\n" +
 	"\x03job\x18\r \x01(\v2\x0f.fermata.v1.JobR\x03job\x12)\n" +
 	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\x12*\n" +
-	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\"\xd7\x04\n" +
+	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\x12\x1d\n" +
+	"\n" +
+	"waits_with\x18\x10 \x01(\tR\twaitsWith\"\xd7\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -12974,7 +13344,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rRefusalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x94\a\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe1\a\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -13013,7 +13383,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\x1b \x01(\tR\x05level\x12\x14\n" +
 	"\x05since\x18( \x01(\x04R\x05since\x12\x16\n" +
-	"\x06origin\x18) \x01(\tR\x06origin\"\xcc\v\n" +
+	"\x06origin\x18) \x01(\tR\x06origin\x12\x14\n" +
+	"\x05final\x18* \x01(\bR\x05final\x12\x1b\n" +
+	"\tnot_final\x18+ \x01(\tR\bnotFinal\x12\x18\n" +
+	"\astopped\x18, \x01(\bR\astopped\"\xcc\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -13205,7 +13578,14 @@ const file_fermata_proto_rawDesc = "" +
 	"framesSent\x12%\n" +
 	"\x0eframes_waiting\x18\x06 \x01(\x04R\rframesWaiting\x12%\n" +
 	"\x0eframes_dropped\x18\a \x01(\x04R\rframesDropped\x12%\n" +
-	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"\xb1\x01\n" +
+	"\x0eframes_spoofed\x18\b \x01(\x04R\rframesSpoofed\"?\n" +
+	"\fLeaveRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1b\n" +
+	"\twithin_ms\x18\x02 \x01(\x04R\bwithinMs\"#\n" +
+	"\rReturnRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\"%\n" +
+	"\vReturnReply\x12\x16\n" +
+	"\x06cordon\x18\x01 \x01(\tR\x06cordon\"\xb1\x01\n" +
 	"\x0fRegisterRequest\x12(\n" +
 	"\x04node\x18\x01 \x01(\v2\x14.fermata.v1.NodeInfoR\x04node\x126\n" +
 	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\x12<\n" +
@@ -13412,7 +13792,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\x99\x04\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xb2\x04\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -13429,7 +13809,8 @@ const file_fermata_proto_rawDesc = "" +
 	"leaves_out\x18\v \x01(\bR\tleavesOut\x12&\n" +
 	"\x0freport_after_ms\x18\x14 \x01(\x04R\rreportAfterMs\x12(\n" +
 	"\x10guest_timeout_ms\x18\x15 \x01(\x04R\x0eguestTimeoutMs\x128\n" +
-	"\ttransient\x18\x16 \x01(\v2\x1a.fermata.v1.TransientRoundR\ttransient\"w\n" +
+	"\ttransient\x18\x16 \x01(\v2\x1a.fermata.v1.TransientRoundR\ttransient\x12\x17\n" +
+	"\astay_ms\x18\x17 \x01(\x04R\x06stayMs\"w\n" +
 	"\x11PrepareRoundReply\x12\x1c\n" +
 	"\tpreparing\x18\n" +
 	" \x01(\bR\tpreparing\x12\x1d\n" +
@@ -13494,7 +13875,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12FinishRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
 	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x12\n" +
-	"\x10FinishRoundReply\"2\n" +
+	"\x10FinishRoundReply\"S\n" +
+	"\x10StayRoundRequest\x12'\n" +
+	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x16\n" +
+	"\x06resume\x18\x02 \x01(\bR\x06resume\">\n" +
+	"\x0eStayRoundReply\x12\x16\n" +
+	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x14\n" +
+	"\x05ended\x18\x02 \x01(\bR\x05ended\"2\n" +
 	"\x16DrainCheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"\x99\x03\n" +
 	"\n" +
@@ -13613,7 +14000,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x17OPERATION_STATE_RUNNING\x10\x01\x12\x18\n" +
 	"\x14OPERATION_STATE_DONE\x10\x02\x12\x1a\n" +
 	"\x16OPERATION_STATE_FAILED\x10\x03\x12\x1d\n" +
-	"\x19OPERATION_STATE_CANCELLED\x10\x04*\xea\x01\n" +
+	"\x19OPERATION_STATE_CANCELLED\x10\x04*\x85\x02\n" +
 	"\fClusterState\x12\x1d\n" +
 	"\x19CLUSTER_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15CLUSTER_STATE_STOPPED\x10\x01\x12\x1a\n" +
@@ -13622,7 +14009,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x16CLUSTER_STATE_STOPPING\x10\x04\x12\x18\n" +
 	"\x14CLUSTER_STATE_BROKEN\x10\x05\x12\x1a\n" +
 	"\x16CLUSTER_STATE_DEGRADED\x10\x06\x12\x17\n" +
-	"\x13CLUSTER_STATE_ENDED\x10\a*\xa1\x01\n" +
+	"\x13CLUSTER_STATE_ENDED\x10\a\x12\x19\n" +
+	"\x15CLUSTER_STATE_WAITING\x10\b*\xa1\x01\n" +
 	"\n" +
 	"GuestState\x12\x1b\n" +
 	"\x17GUEST_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -13687,9 +14075,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
 	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply\x12<\n" +
-	"\x06Browse\x12\x19.fermata.v1.BrowseRequest\x1a\x17.fermata.v1.BrowseReply2N\n" +
+	"\x06Browse\x12\x19.fermata.v1.BrowseRequest\x1a\x17.fermata.v1.BrowseReply2\xc4\x01\n" +
 	"\bRegistry\x12B\n" +
-	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply2\xb6\t\n" +
+	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply\x126\n" +
+	"\x05Leave\x12\x18.fermata.v1.LeaveRequest\x1a\x11.fermata.v1.Event0\x01\x12<\n" +
+	"\x06Return\x12\x19.fermata.v1.ReturnRequest\x1a\x17.fermata.v1.ReturnReply2\xfd\t\n" +
 	"\x04Node\x12=\n" +
 	"\bDescribe\x12\x1b.fermata.v1.DescribeRequest\x1a\x14.fermata.v1.NodeInfo\x12N\n" +
 	"\vCheckGuests\x12\x1e.fermata.v1.CheckGuestsRequest\x1a\x1d.fermata.v1.CheckGuestsUpdate0\x01\x12Q\n" +
@@ -13710,7 +14100,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\fPrepareRound\x12\x1f.fermata.v1.PrepareRoundRequest\x1a\x1d.fermata.v1.PrepareRoundReply\x12B\n" +
 	"\bCutRound\x12\x1b.fermata.v1.CutRoundRequest\x1a\x19.fermata.v1.CutRoundReply\x12Q\n" +
 	"\fPersistRound\x12\x1f.fermata.v1.PersistRoundRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
-	"\vFinishRound\x12\x1e.fermata.v1.FinishRoundRequest\x1a\x1c.fermata.v1.FinishRoundReply2\xa1\x02\n" +
+	"\vFinishRound\x12\x1e.fermata.v1.FinishRoundRequest\x1a\x1c.fermata.v1.FinishRoundReply\x12E\n" +
+	"\tStayRound\x12\x1c.fermata.v1.StayRoundRequest\x1a\x1a.fermata.v1.StayRoundReply2\xa1\x02\n" +
 	"\x04Tier\x12@\n" +
 	"\tListParts\x12\x17.fermata.v1.TransientID\x1a\x1a.fermata.v1.ListPartsReply\x12M\n" +
 	"\n" +
@@ -13738,7 +14129,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 167)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 172)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -13844,84 +14235,89 @@ var file_fermata_proto_goTypes = []any{
 	(*GatewayHost)(nil),             // 101: fermata.v1.GatewayHost
 	(*GatewayForward)(nil),          // 102: fermata.v1.GatewayForward
 	(*UplinkStatus)(nil),            // 103: fermata.v1.UplinkStatus
-	(*RegisterRequest)(nil),         // 104: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 105: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 106: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 107: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 108: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 109: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 110: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 111: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 112: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 113: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 114: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 115: fermata.v1.CloudInit
-	(*Topology)(nil),                // 116: fermata.v1.Topology
-	(*User)(nil),                    // 117: fermata.v1.User
-	(*GuestHooks)(nil),              // 118: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 119: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 120: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 121: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 122: fermata.v1.Peer
-	(*PeerCard)(nil),                // 123: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 124: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 125: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 126: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 127: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 128: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 129: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 130: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 131: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 132: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 133: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 134: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 135: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 136: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 137: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 138: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 139: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 140: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 141: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 142: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 143: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 144: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 145: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 146: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 147: fermata.v1.FinishRoundReply
-	(*DrainCheckpointRequest)(nil),  // 148: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 149: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 150: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 151: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 152: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 153: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 154: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 155: fermata.v1.TierPart
-	(*TierPack)(nil),                // 156: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 157: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 158: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 159: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 160: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 161: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 162: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 163: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 164: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 165: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 166: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 167: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 168: fermata.v1.Backlog
-	nil,                             // 169: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 170: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 171: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 172: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 173: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 174: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 175: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 176: fermata.v1.NodeTier.NewestEntry
+	(*LeaveRequest)(nil),            // 104: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 105: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 106: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 107: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 108: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 109: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 110: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 111: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 112: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 113: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 114: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 115: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 116: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 117: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 118: fermata.v1.CloudInit
+	(*Topology)(nil),                // 119: fermata.v1.Topology
+	(*User)(nil),                    // 120: fermata.v1.User
+	(*GuestHooks)(nil),              // 121: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 122: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 123: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 124: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 125: fermata.v1.Peer
+	(*PeerCard)(nil),                // 126: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 127: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 128: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 129: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 130: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 131: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 132: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 133: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 134: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 135: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 136: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 137: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 138: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 139: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 140: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 141: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 142: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 143: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 144: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 145: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 146: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 147: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 148: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 149: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 150: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 151: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 152: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 153: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 154: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 155: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 156: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 157: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 158: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 159: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 160: fermata.v1.TierPart
+	(*TierPack)(nil),                // 161: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 162: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 163: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 164: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 165: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 166: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 167: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 168: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 169: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 170: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 171: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 172: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 173: fermata.v1.Backlog
+	nil,                             // 174: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 175: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 176: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 177: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 178: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 179: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 180: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 181: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	84,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	169, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	174, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -13933,275 +14329,283 @@ var file_fermata_proto_depIdxs = []int32{
 	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	88,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	170, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	175, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	171, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	176, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
 	95,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	60,  // 22: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	61,  // 23: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	5,   // 24: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	61,  // 25: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	71,  // 26: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	119, // 27: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	73,  // 28: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	74,  // 29: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	73,  // 30: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	75,  // 31: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	82,  // 32: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	84,  // 33: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	88,  // 34: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	91,  // 35: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	93,  // 36: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	52,  // 37: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 38: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	85,  // 39: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	103, // 40: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	85,  // 41: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	32,  // 42: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 43: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	35,  // 44: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	12,  // 45: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	149, // 46: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
-	7,   // 47: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	87,  // 48: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 49: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	23,  // 50: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	86,  // 51: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	172, // 52: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	173, // 53: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
-	89,  // 54: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 55: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	90,  // 56: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	92,  // 57: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	25,  // 58: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	24,  // 59: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	90,  // 60: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	94,  // 61: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	85,  // 62: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	103, // 63: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	96,  // 64: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	12,  // 65: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	174, // 66: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	150, // 67: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	97,  // 68: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	98,  // 69: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 70: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 71: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	101, // 72: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	102, // 73: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	99,  // 74: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	95,  // 75: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	107, // 76: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	57,  // 77: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	106, // 78: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	106, // 79: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	151, // 80: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	57,  // 81: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	107, // 82: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	107, // 83: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	73,  // 84: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	74,  // 85: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	110, // 86: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	75,  // 87: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	75,  // 88: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	107, // 89: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	111, // 90: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	120, // 91: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	121, // 92: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	119, // 93: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	118, // 94: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 95: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	117, // 96: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	116, // 97: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	115, // 98: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	145, // 99: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	123, // 100: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	107, // 101: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	114, // 102: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	122, // 103: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	143, // 104: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	99,  // 105: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	100, // 106: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 107: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 108: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 109: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	124, // 110: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	128, // 111: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 112: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	107, // 113: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	107, // 114: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	85,  // 115: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	107, // 116: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	107, // 117: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	135, // 118: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 119: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 120: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	152, // 121: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	135, // 122: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	135, // 123: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	142, // 124: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	143, // 125: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	89,  // 126: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	145, // 127: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	119, // 128: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	144, // 129: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	128, // 130: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	135, // 131: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	175, // 132: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	176, // 133: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	151, // 134: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	154, // 135: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	153, // 136: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	156, // 137: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	158, // 138: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	155, // 139: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	142, // 140: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	155, // 141: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	154, // 142: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	159, // 143: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	159, // 144: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	155, // 145: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	151, // 146: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	165, // 147: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	18,  // 148: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 149: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 150: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 151: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 152: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 153: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 154: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 155: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 156: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 157: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 158: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 159: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 160: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 161: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 162: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	148, // 163: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	45,  // 164: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 165: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 166: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 167: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 168: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 169: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 170: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 171: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	57,  // 172: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	58,  // 173: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	62,  // 174: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	64,  // 175: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	65,  // 176: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	66,  // 177: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	68,  // 178: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 179: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	70,  // 180: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	76,  // 181: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	77,  // 182: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	78,  // 183: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 184: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 185: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 186: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 187: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	104, // 188: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	108, // 189: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	125, // 190: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	124, // 191: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	129, // 192: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	131, // 193: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	133, // 194: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	66,  // 195: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	68,  // 196: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 197: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	70,  // 198: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	109, // 199: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	112, // 200: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	136, // 201: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	138, // 202: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	140, // 203: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	146, // 204: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	153, // 205: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	160, // 206: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	161, // 207: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	151, // 208: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	163, // 209: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	156, // 210: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	166, // 211: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	167, // 212: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	84,  // 213: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 214: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	84,  // 215: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	83,  // 216: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	83,  // 217: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 218: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	84,  // 219: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	84,  // 220: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	83,  // 221: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	61,  // 222: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 223: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 224: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	88,  // 225: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	83,  // 226: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 227: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	83,  // 228: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	83,  // 229: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	83,  // 230: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 231: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	95,  // 232: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	95,  // 233: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	83,  // 234: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 235: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 236: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	57,  // 237: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	59,  // 238: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	63,  // 239: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	61,  // 240: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	61,  // 241: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	67,  // 242: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	69,  // 243: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	81,  // 244: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 245: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	75,  // 246: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	79,  // 247: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	79,  // 248: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	83,  // 249: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 250: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 251: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 252: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	105, // 253: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	95,  // 254: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	126, // 255: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	127, // 256: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	130, // 257: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	132, // 258: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	134, // 259: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	67,  // 260: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	69,  // 261: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	81,  // 262: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72,  // 263: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	111, // 264: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	113, // 265: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	137, // 266: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	139, // 267: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	141, // 268: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	147, // 269: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	157, // 270: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	141, // 271: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	141, // 272: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	162, // 273: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	164, // 274: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	165, // 275: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	168, // 276: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	168, // 277: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	213, // [213:278] is the sub-list for method output_type
-	148, // [148:213] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	53,  // 22: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
+	60,  // 23: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	61,  // 24: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	5,   // 25: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	61,  // 26: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	71,  // 27: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	122, // 28: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	73,  // 29: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	74,  // 30: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	73,  // 31: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	75,  // 32: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	82,  // 33: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	84,  // 34: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	88,  // 35: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	91,  // 36: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	93,  // 37: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	52,  // 38: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 39: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	85,  // 40: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	103, // 41: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	85,  // 42: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	32,  // 43: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 44: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	35,  // 45: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	12,  // 46: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	154, // 47: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 48: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	87,  // 49: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 50: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	23,  // 51: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	86,  // 52: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	177, // 53: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	178, // 54: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	89,  // 55: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 56: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	90,  // 57: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	92,  // 58: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	25,  // 59: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	24,  // 60: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	90,  // 61: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	94,  // 62: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	85,  // 63: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	103, // 64: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	96,  // 65: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	12,  // 66: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	179, // 67: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	155, // 68: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	97,  // 69: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	98,  // 70: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 71: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 72: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	101, // 73: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	102, // 74: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	99,  // 75: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	95,  // 76: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	110, // 77: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	57,  // 78: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	109, // 79: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	109, // 80: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	156, // 81: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	57,  // 82: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	110, // 83: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	110, // 84: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	73,  // 85: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	74,  // 86: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	113, // 87: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	75,  // 88: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	75,  // 89: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	110, // 90: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	114, // 91: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	123, // 92: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	124, // 93: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	122, // 94: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	121, // 95: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	12,  // 96: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	120, // 97: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	119, // 98: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	118, // 99: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	148, // 100: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	126, // 101: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	110, // 102: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	117, // 103: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	125, // 104: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	146, // 105: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	99,  // 106: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	100, // 107: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 108: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 109: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 110: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	127, // 111: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	131, // 112: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	24,  // 113: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	110, // 114: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	110, // 115: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	85,  // 116: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	110, // 117: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	110, // 118: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	138, // 119: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 120: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 121: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	157, // 122: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	138, // 123: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	138, // 124: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	145, // 125: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	146, // 126: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	89,  // 127: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	148, // 128: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	122, // 129: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	147, // 130: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	131, // 131: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	138, // 132: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	138, // 133: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	180, // 134: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	181, // 135: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	156, // 136: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	159, // 137: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	158, // 138: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	161, // 139: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	163, // 140: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	160, // 141: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	145, // 142: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	160, // 143: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	159, // 144: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	164, // 145: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	164, // 146: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	160, // 147: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	156, // 148: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	170, // 149: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	18,  // 150: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	19,  // 151: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	21,  // 152: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	22,  // 153: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	26,  // 154: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	27,  // 155: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	29,  // 156: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	33,  // 157: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	36,  // 158: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	36,  // 159: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	37,  // 160: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	39,  // 161: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	41,  // 162: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	42,  // 163: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	43,  // 164: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	153, // 165: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	45,  // 166: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	46,  // 167: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	47,  // 168: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	49,  // 169: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	50,  // 170: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	51,  // 171: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	54,  // 172: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	56,  // 173: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	57,  // 174: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	58,  // 175: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	62,  // 176: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	64,  // 177: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	65,  // 178: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	66,  // 179: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	68,  // 180: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 181: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	70,  // 182: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	76,  // 183: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	77,  // 184: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	78,  // 185: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	13,  // 186: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	14,  // 187: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	16,  // 188: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	10,  // 189: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	107, // 190: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	104, // 191: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	105, // 192: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	111, // 193: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	128, // 194: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	127, // 195: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	132, // 196: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	134, // 197: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	136, // 198: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	66,  // 199: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	68,  // 200: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	80,  // 201: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	70,  // 202: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	112, // 203: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	115, // 204: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	139, // 205: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	141, // 206: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	143, // 207: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	149, // 208: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	151, // 209: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	158, // 210: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	165, // 211: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	166, // 212: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	156, // 213: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	168, // 214: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	161, // 215: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	171, // 216: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	172, // 217: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	84,  // 218: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	20,  // 219: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	84,  // 220: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	83,  // 221: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	83,  // 222: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	28,  // 223: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	84,  // 224: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	84,  // 225: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	83,  // 226: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	61,  // 227: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	38,  // 228: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	40,  // 229: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	88,  // 230: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	83,  // 231: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	44,  // 232: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	83,  // 233: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	83,  // 234: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	83,  // 235: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	48,  // 236: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	95,  // 237: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	95,  // 238: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	83,  // 239: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	55,  // 240: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	57,  // 241: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	57,  // 242: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	59,  // 243: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	63,  // 244: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	61,  // 245: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	61,  // 246: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	67,  // 247: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	69,  // 248: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	81,  // 249: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	72,  // 250: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	75,  // 251: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	79,  // 252: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	79,  // 253: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	83,  // 254: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	15,  // 255: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	17,  // 256: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	11,  // 257: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	108, // 258: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	83,  // 259: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	106, // 260: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	95,  // 261: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	129, // 262: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	130, // 263: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	133, // 264: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	135, // 265: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	137, // 266: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	67,  // 267: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	69,  // 268: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	81,  // 269: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	72,  // 270: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	114, // 271: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	116, // 272: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	140, // 273: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	142, // 274: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	144, // 275: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	150, // 276: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	152, // 277: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	162, // 278: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	144, // 279: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	144, // 280: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	167, // 281: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	169, // 282: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	170, // 283: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	173, // 284: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	173, // 285: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	218, // [218:286] is the sub-list for method output_type
+	150, // [150:218] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -14223,7 +14627,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   167,
+			NumMessages:   172,
 			NumExtensions: 0,
 			NumServices:   6,
 		},

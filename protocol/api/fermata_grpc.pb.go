@@ -1732,6 +1732,8 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	Registry_Register_FullMethodName = "/fermata.v1.Registry/Register"
+	Registry_Leave_FullMethodName    = "/fermata.v1.Registry/Leave"
+	Registry_Return_FullMethodName   = "/fermata.v1.Registry/Return"
 )
 
 // RegistryClient is the client API for Registry service.
@@ -1741,6 +1743,10 @@ type RegistryClient interface {
 	// Register announces a node and renews its lease. The agent repeats the call every
 	// lease_ttl_ms / 3.
 	Register(ctx context.Context, in *RegisterRequest, opts ...grpc.CallOption) (*RegisterReply, error)
+	// Leave is Operator.DrainNode for the caller's own node. It keeps a cordon that exists.
+	Leave(ctx context.Context, in *LeaveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
+	// Return lifts the cordon of Leave, and no other.
+	Return(ctx context.Context, in *ReturnRequest, opts ...grpc.CallOption) (*ReturnReply, error)
 }
 
 type registryClient struct {
@@ -1761,6 +1767,35 @@ func (c *registryClient) Register(ctx context.Context, in *RegisterRequest, opts
 	return out, nil
 }
 
+func (c *registryClient) Leave(ctx context.Context, in *LeaveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Registry_ServiceDesc.Streams[0], Registry_Leave_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[LeaveRequest, Event]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Registry_LeaveClient = grpc.ServerStreamingClient[Event]
+
+func (c *registryClient) Return(ctx context.Context, in *ReturnRequest, opts ...grpc.CallOption) (*ReturnReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReturnReply)
+	err := c.cc.Invoke(ctx, Registry_Return_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RegistryServer is the server API for Registry service.
 // All implementations must embed UnimplementedRegistryServer
 // for forward compatibility.
@@ -1768,6 +1803,10 @@ type RegistryServer interface {
 	// Register announces a node and renews its lease. The agent repeats the call every
 	// lease_ttl_ms / 3.
 	Register(context.Context, *RegisterRequest) (*RegisterReply, error)
+	// Leave is Operator.DrainNode for the caller's own node. It keeps a cordon that exists.
+	Leave(*LeaveRequest, grpc.ServerStreamingServer[Event]) error
+	// Return lifts the cordon of Leave, and no other.
+	Return(context.Context, *ReturnRequest) (*ReturnReply, error)
 	mustEmbedUnimplementedRegistryServer()
 }
 
@@ -1780,6 +1819,12 @@ type UnimplementedRegistryServer struct{}
 
 func (UnimplementedRegistryServer) Register(context.Context, *RegisterRequest) (*RegisterReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Register not implemented")
+}
+func (UnimplementedRegistryServer) Leave(*LeaveRequest, grpc.ServerStreamingServer[Event]) error {
+	return status.Error(codes.Unimplemented, "method Leave not implemented")
+}
+func (UnimplementedRegistryServer) Return(context.Context, *ReturnRequest) (*ReturnReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Return not implemented")
 }
 func (UnimplementedRegistryServer) mustEmbedUnimplementedRegistryServer() {}
 func (UnimplementedRegistryServer) testEmbeddedByValue()                  {}
@@ -1820,6 +1865,35 @@ func _Registry_Register_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Registry_Leave_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(LeaveRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(RegistryServer).Leave(m, &grpc.GenericServerStream[LeaveRequest, Event]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Registry_LeaveServer = grpc.ServerStreamingServer[Event]
+
+func _Registry_Return_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReturnRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RegistryServer).Return(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Registry_Return_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RegistryServer).Return(ctx, req.(*ReturnRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Registry_ServiceDesc is the grpc.ServiceDesc for Registry service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1831,8 +1905,18 @@ var Registry_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Register",
 			Handler:    _Registry_Register_Handler,
 		},
+		{
+			MethodName: "Return",
+			Handler:    _Registry_Return_Handler,
+		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Leave",
+			Handler:       _Registry_Leave_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "fermata.proto",
 }
 
@@ -1853,6 +1937,7 @@ const (
 	Node_CutRound_FullMethodName      = "/fermata.v1.Node/CutRound"
 	Node_PersistRound_FullMethodName  = "/fermata.v1.Node/PersistRound"
 	Node_FinishRound_FullMethodName   = "/fermata.v1.Node/FinishRound"
+	Node_StayRound_FullMethodName     = "/fermata.v1.Node/StayRound"
 )
 
 // NodeClient is the client API for Node service.
@@ -1891,6 +1976,8 @@ type NodeClient interface {
 	PersistRound(ctx context.Context, in *PersistRoundRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error)
 	// FinishRound tells the node the outcome of the round.
 	FinishRound(ctx context.Context, in *FinishRoundRequest, opts ...grpc.CallOption) (*FinishRoundReply, error)
+	// StayRound prolongs or ends the stay of guests after a final round's cut, and says what has become of them.
+	StayRound(ctx context.Context, in *StayRoundRequest, opts ...grpc.CallOption) (*StayRoundReply, error)
 }
 
 type nodeClient struct {
@@ -2109,6 +2196,16 @@ func (c *nodeClient) FinishRound(ctx context.Context, in *FinishRoundRequest, op
 	return out, nil
 }
 
+func (c *nodeClient) StayRound(ctx context.Context, in *StayRoundRequest, opts ...grpc.CallOption) (*StayRoundReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StayRoundReply)
+	err := c.cc.Invoke(ctx, Node_StayRound_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodeServer is the server API for Node service.
 // All implementations must embed UnimplementedNodeServer
 // for forward compatibility.
@@ -2145,6 +2242,8 @@ type NodeServer interface {
 	PersistRound(*PersistRoundRequest, grpc.ServerStreamingServer[PersistRoundUpdate]) error
 	// FinishRound tells the node the outcome of the round.
 	FinishRound(context.Context, *FinishRoundRequest) (*FinishRoundReply, error)
+	// StayRound prolongs or ends the stay of guests after a final round's cut, and says what has become of them.
+	StayRound(context.Context, *StayRoundRequest) (*StayRoundReply, error)
 	mustEmbedUnimplementedNodeServer()
 }
 
@@ -2202,6 +2301,9 @@ func (UnimplementedNodeServer) PersistRound(*PersistRoundRequest, grpc.ServerStr
 }
 func (UnimplementedNodeServer) FinishRound(context.Context, *FinishRoundRequest) (*FinishRoundReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinishRound not implemented")
+}
+func (UnimplementedNodeServer) StayRound(context.Context, *StayRoundRequest) (*StayRoundReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StayRound not implemented")
 }
 func (UnimplementedNodeServer) mustEmbedUnimplementedNodeServer() {}
 func (UnimplementedNodeServer) testEmbeddedByValue()              {}
@@ -2466,6 +2568,24 @@ func _Node_FinishRound_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_StayRound_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StayRoundRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).StayRound(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_StayRound_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).StayRound(ctx, req.(*StayRoundRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Node_ServiceDesc is the grpc.ServiceDesc for Node service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2512,6 +2632,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinishRound",
 			Handler:    _Node_FinishRound_Handler,
+		},
+		{
+			MethodName: "StayRound",
+			Handler:    _Node_StayRound_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

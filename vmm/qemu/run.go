@@ -84,6 +84,19 @@ func (m *Machine) Continue(ctx context.Context) error {
 	})
 }
 
+// StillPaused reports whether the guest has been paused ever since this handle's latest Stop.
+func (m *Machine) StillPaused(ctx context.Context) (bool, error) {
+	pause := m.pause.Load()
+	if pause == nil {
+		return false, nil
+	}
+	now, err := m.monitor.State(ctx) // its reply follows all events
+	if err != nil {
+		return false, err
+	}
+	return pause.Lasts() && monitor.CheckPaused(now) == nil, nil
+}
+
 // endPause resumes a guest that this handle has paused, and checks that nobody else has done so.
 func (m *Machine) endPause(ctx context.Context, pause *monitor.Pause) error {
 	switch ended, err := m.monitor.EndOnCue(ctx, pause); {

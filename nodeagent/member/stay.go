@@ -1,0 +1,160 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fermata/nodeagent/guest"
+	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
+	"fermata/protocol/wait"
+	"fermata/vmm"
+	"fermata/vmm/qemu"
+)
+
+// This file keeps guests paused after the cut of a final round.
+
+const (
+	// stayWatch is how long the watchdog leaves such guests to an agent that hangs. A journal can take many seconds on a
+	// disk that also takes packs at full speed.
+	stayWatch = 30 * time.Second
+	// renewEvery is how often the agent renews that time.
+	renewEvery = time.Second
+)
+
+// refuseStay returns why the guests cannot stay paused while their image is stored, if the round asks for that.
+func (s *session) refuseStay() error {
+	for _, g := range s.guests {
+		switch {
+		case s.options.Stay == 0:
+		case g.Spec.GetAdopt() != "":
+			return fault.New(fault.Invalid, "guest %s is adopted, so only its owner can end it", g.Spec.Name)
+		case g.Machine.State().Config.Save == qemu.SaveMigrate:
+			return fault.New(fault.Invalid, "the disks of guest %s cannot be read before it runs again", g.Spec.Name)
+		}
+	}
+	return nil
+}
+
+// keepStopped ends the cut. It opens the ingress of the guests, so that whoever resumes them need not.
+func (s recordedSession) keepStopped(ctx context.Context) (next resumedSession, err error) {
+	if err := failpoint.Inject(ctx, failpoint.AgentBeforeResume); err != nil {
+		return next, err
+	}
+	defer s.endCut()
+	return resumedSession(s), s.each(ctx, "stay", func(ctx context.Context, g *guestCut) error {
+		if err := s.node.Watchdog.Prolong(g.Machine.State().WatchdogPath, stayWatch); err != nil {
+			return err
+		}
+		if still, err := g.Machine.StillPaused(ctx); err != nil {
+			return err
+		} else if !still { // what was saved of it is not consistent
+			return fault.New(fault.Deadline, "another program has resumed it, or its pause budget of %s is used up", s.budget)
+		}
+		g.Hooks.Keep()
+		g.times.begin(stepUngate)
+		err := s.node.Wire.Ungate(g.Guest)
+		g.times.begin(stepEnd)
+		g.times.enter(g.report)
+		return err
+	})
+}
+
+// dropGuests forgets the last round without resuming its guests.
+func (w *worker) dropGuests() error {
+	if w.session == nil {
+		return nil
+	}
+	var errs []error
+	for _, g := range w.session.guests {
+		g.phase = runs
+		g.CloseHooks() // it will never answer
+		errs = append(errs, w.rounds.node.Watchdog.Release(g.Machine.State().WatchdogPath))
+	}
+	return errors.Join(append(errs, w.discard())...)
+}
+
+// renewWatch shows the watchdog that the state machine is still able to resume the guests that stay.
+func (r *Rounds) renewWatch() {
+	if !r.member.Stays(r.member.Epoch()) || time.Since(r.renewed) < renewEvery {
+		return
+	}
+	r.renewed = time.Now()
+	for _, g := range r.cluster.Guests() {
+		if err := r.node.Watchdog.Prolong(g.Machine.State().WatchdogPath, stayWatch); err != nil {
+			r.node.Host.Log.Error("the watchdog does not answer", "error", err)
+		}
+	}
+}
+
+// query runs f on the owner, and returns its result. The actions of earlier inputs have been queued by then.
+func query[T any](ctx context.Context, r *Rounds, f func(*round.Member) T) (result T, err error) {
+	answer := make(chan T, 1)
+	if err := r.ask(ctx, func(m *round.Member) { answer <- f(m) }); err != nil {
+		return result, err
+	}
+	return <-answer, nil
+}
+
+// Prolong implements guest.Rounds.
+func (r *Rounds) Prolong(ctx context.Context, e round.Epoch, t round.Token) (bool, error) {
+	stays, err := query(ctx, r, func(m *round.Member) bool { return m.Prolong(e, t) })
+	if !stays {
+		return false, err
+	}
+	return stillPaused(ctx, r.cluster.Guests())
+}
+
+// stillPaused asks QEMU, because the watchdog, a sentry or a person may have resumed a guest.
+func stillPaused(ctx context.Context, guests []*guest.Guest) (bool, error) {
+	errRan := errors.New("a guest has run")
+	var all errgroup.Group
+	for _, g := range guests {
+		all.Go(func() error {
+			switch still, err := g.Machine.StillPaused(ctx); {
+			case err != nil && !errors.Is(err, vmm.ErrGone):
+				return fmt.Errorf("guest %s: %w", g.Spec.Name, err)
+			case !still:
+				return errRan
+			}
+			return nil
+		})
+	}
+	if err := all.Wait(); !errors.Is(err, errRan) {
+		return err == nil, err
+	}
+	return false, nil
+}
+
+// Wake implements guest.Rounds.
+func (r *Rounds) Wake(ctx context.Context, e round.Epoch, t round.Token) error {
+	return wait.Until(ctx, roundTick/5, func() (bool, error) {
+		return query(ctx, r, func(m *round.Member) bool {
+			m.Wake(e, t)
+			return m.Epoch() != e || !m.Stopped()
+		})
+	})
+}
+
+// GiveUpGuests implements guest.Rounds.
+func (r *Rounds) GiveUpGuests(ctx context.Context) round.Epoch {
+	// The caller goes on to end the guests, even if ctx has ended.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveBudget)
+	defer cancel()
+	if stayed, _ := query(ctx, r, (*round.Member).GiveUpGuests); !stayed { // after an error, End resumes the guests
+		return 0
+	}
+	e, err := query(ctx, r, (*round.Member).Epoch)
+	if err != nil || !r.worker.awaitIdle(ctx) {
+		return 0
+	}
+	if still, _ := stillPaused(ctx, r.cluster.Guests()); !still { // an error is no evidence
+		return 0
+	}
+	return e
+}
