@@ -14,6 +14,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/identity"
 	"fermata/protocol/text"
 )
 
@@ -409,6 +410,35 @@ func (s *registryServer) Register(ctx context.Context, req *api.RegisterRequest)
 			reply.Revocations = s.c.revocations().Exchange(req.GetNode().GetName(), req.GetRevocations())
 		}
 		return reply, err
+	})
+}
+
+// checkOwnNode refuses a node's request about another node.
+func checkOwnNode(ctx context.Context, node string) error {
+	if err := store.CheckName("node", node); err != nil {
+		return err
+	}
+	return identity.RequireName(ctx, node)
+}
+
+func (s *registryServer) Leave(req *api.LeaveRequest, stream grpc.ServerStreamingServer[api.Event]) error {
+	if err := checkOwnNode(stream.Context(), req.GetNode()); err != nil {
+		return err
+	}
+	return sendEvents(stream, func(ctx context.Context, p operation.Progress) (*api.Event, error) {
+		return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.Event, error) {
+			return l.admin.Leave(ctx, req, p)
+		})
+	})
+}
+
+func (s *registryServer) Return(ctx context.Context, req *api.ReturnRequest) (*api.ReturnReply, error) {
+	if err := checkOwnNode(ctx, req.GetNode()); err != nil {
+		return nil, err
+	}
+	return led(ctx, s.c, func(ctx context.Context, l *leadership) (*api.ReturnReply, error) {
+		cordon, err := l.admin.Return(ctx, req.GetNode())
+		return &api.ReturnReply{Cordon: cordon}, err
 	})
 }
 

@@ -92,6 +92,7 @@ type cluster struct {
 	peers    []*api.Peer
 	member   *member // nil: there are no guests
 	injected []*injected
+	final    uint64 // epoch of the round since whose cut its guests had not run when they were ended
 
 	// The history of all rounds, by epoch. A member only knows the newest round.
 	persisted map[uint64]bool // the node has stored its image
@@ -100,6 +101,9 @@ type cluster struct {
 
 // destroy ends the cluster's guests and their round.
 func (c *cluster) destroy() {
+	if c.member != nil && c.member.machine.GiveUpGuests() {
+		c.final = uint64(c.member.machine.Epoch())
+	}
 	c.guests, c.member, c.released, c.clocked = map[string]*guest{}, nil, false, false
 	c.injected = nil
 }

@@ -24,6 +24,7 @@ const (
 	Cut        Call = "CutRound"
 	Persist    Call = "PersistRound"
 	Finish     Call = "FinishRound"
+	Stay       Call = "StayRound"
 )
 
 // Fault replaces the execution of a call. It decides whether the work is done and what is

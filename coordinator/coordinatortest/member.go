@@ -55,10 +55,21 @@ func (m *member) call(ctx context.Context, req round.Request) (payload []byte, e
 	switch err := m.machine.Step(req); {
 	case errors.Is(err, round.ErrFenced), errors.Is(err, round.ErrStaleEpoch):
 		return nil, fault.Wrap(fault.Stale, err, "round")
-	case err != nil: // never ErrBusy, because guests run between calls
+	case errors.Is(err, round.ErrBusy):
+		m.work(ctx)
+		return nil, fault.Wrap(fault.Busy, err, "round")
+	case err != nil:
 		return nil, fault.Wrap(fault.Invalid, err, "round")
 	}
-	var replies []round.Reply
+	reply := m.work(ctx)[0] // no other call is open
+	if reply.Result == round.ResultFailed {
+		return nil, fault.New(m.failure, "%s", reply.Reason)
+	}
+	return reply.Payload, nil
+}
+
+// work carries out all actions, and returns the replies.
+func (m *member) work(ctx context.Context) (replies []round.Reply) {
 	for m.machine.HasReady() {
 		ready := m.machine.Ready()
 		for _, action := range ready.Actions {
@@ -66,11 +77,7 @@ func (m *member) call(ctx context.Context, req round.Request) (payload []byte, e
 		}
 		replies = append(replies, ready.Replies...)
 	}
-	reply := replies[0] // no other call is open
-	if reply.Result == round.ResultFailed {
-		return nil, fault.New(m.failure, "%s", reply.Reason)
-	}
-	return reply.Payload, nil
+	return replies
 }
 
 // do carries out an action and reports its result to the state machine.
@@ -101,6 +108,8 @@ func (m *member) do(ctx context.Context, action round.Action) {
 		}
 	case round.ResumeGuests:
 		m.machine.GuestsResumed(epoch)
+	case round.KeepStopped:
+		m.machine.GuestsKept(epoch)
 	case round.StartPersist:
 		if payload, err := m.persist(ctx, action.Round); err != nil {
 			m.fail(action, err)

@@ -100,6 +100,45 @@ func (a *Agent) FinishRound(ctx context.Context, in *api.FinishRoundRequest) (*a
 	})
 }
 
+// StayRound implements api.NodeServer.
+func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.StayRoundReply, error) {
+	reply, id := &api.StayRoundReply{}, in.GetRound()
+	return reply, a.meet(ctx, Stay, func() error {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		c, err := a.admit(id.GetCluster(), id.GetFence())
+		if err != nil {
+			return err
+		}
+		switch reply.Ended = c.final == id.GetEpoch(); {
+		case c.member == nil:
+		case in.GetResume():
+			c.member.machine.Wake(round.Epoch(id.GetEpoch()), c.token)
+			c.member.work(ctx)
+		default:
+			reply.Paused = c.member.machine.Prolong(round.Epoch(id.GetEpoch()), c.token)
+		}
+		return nil
+	})
+}
+
+// Paused reports whether a final round keeps the guests of a cluster paused.
+func (a *Agent) Paused(name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.clusters[name]
+	return c != nil && c.member != nil && c.member.machine.Stopped()
+}
+
+// Wake resumes those guests, as the end of their lease does.
+func (a *Agent) Wake(name string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	c := a.clusters[name]
+	c.member.machine.Wake(c.member.machine.Epoch(), c.token)
+	c.member.work(context.Background())
+}
+
 // step admits a call of the round id, addresses req to the cluster's member, and returns its answer.
 func (a *Agent) step(ctx context.Context, id *api.Round, req round.Request) (payload []byte, err error) {
 	a.mu.Lock()

@@ -39,6 +39,8 @@ type Registry struct {
 	cfg   Config    // immutable
 	begun time.Time // immutable
 
+	cordoning sync.Mutex // serialises ChangeCordon
+
 	mu           sync.Mutex
 	incarnations map[string]string    // incarnation of each node's agent; guarded by mu
 	heard        map[string]time.Time // when each node last registered; guarded by mu

@@ -55,7 +55,7 @@ func (j *Jobs) take(ctx context.Context, a applicant) (store.Cluster, error) {
 		if err := a.mayTake(*c, seen); err != nil {
 			return err
 		}
-		c.Job = a.successorOf(c.Job, c.Epoch)
+		c.Job, c.Waiting = a.successorOf(c.Job, c.Epoch), store.Waiting{}
 		return nil
 	}
 	// Try it before the claim, so that an automatic checkpoint does not give way in vain.

@@ -19,7 +19,7 @@ func (k *Keeper) noteInterest(c store.Cluster) {
 	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
 		i.nodes = c.AssignedNodes()
 	}
-	i.all = c.ShouldRun() && c.Recovery.Phase != store.Healthy
+	i.all = c.ShouldRun() && c.Recovery.Phase != store.Healthy || c.Waits()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.interests[c.Name] = i

@@ -32,6 +32,8 @@ type Operations interface {
 	TakeAutomatic(ctx context.Context, cluster string) error
 	Retain(ctx context.Context, cluster string) error
 	Recover(ctx context.Context, failed store.Cluster) error
+	HasRoom(ctx context.Context, waiting store.Cluster) error
+	Continue(ctx context.Context, waiting store.Cluster) error
 }
 
 // Jobs looks after the clusters of batch jobs.

@@ -93,6 +93,10 @@ func (b *rig) Retain(context.Context, string) error { return b.answer(&b.deleted
 
 func (b *rig) Recover(context.Context, store.Cluster) error { return nil }
 
+func (b *rig) HasRoom(context.Context, store.Cluster) error { return nil }
+
+func (b *rig) Continue(context.Context, store.Cluster) error { return nil }
+
 func (b *rig) set(refuse error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -23,6 +23,8 @@ type supervisor struct {
 
 	noticed  time.Time // of the failure for which refusals counts
 	refusals int       // restarts that have failed before they changed anything
+
+	room roomSearch
 }
 
 // manyRefusals is the number of refused restarts after which operators are called. The tries go on.
@@ -42,6 +44,9 @@ func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	sp, err := spec.Stored(c.Name, c.Spec)
 	if err != nil || c.State == api.ClusterState_CLUSTER_STATE_STARTING || c.State == api.ClusterState_CLUSTER_STATE_STOPPING {
 		return later, nil // the watch reports a damaged record, and the end of an operation wakes us
+	}
+	if c.Waits() && c.Job.ID == "" {
+		return s.findRoom(ctx, c)
 	}
 	var f recovery.Failure
 	if sp.Policies.Recovery.Mode != spec.RecoverNever || sp.Policies.Checkpoint.MTBF == spec.LearnMTBF {

@@ -117,7 +117,7 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 	states := map[api.ClusterState]float64{
 		api.ClusterState_CLUSTER_STATE_STOPPED: 0, api.ClusterState_CLUSTER_STATE_RUNNING: 0,
 		api.ClusterState_CLUSTER_STATE_BROKEN: 0, api.ClusterState_CLUSTER_STATE_DEGRADED: 0,
-		api.ClusterState_CLUSTER_STATE_ENDED: 0,
+		api.ClusterState_CLUSTER_STATE_ENDED: 0, api.ClusterState_CLUSTER_STATE_WAITING: 0,
 	}
 	groups := map[string]*group{}
 	for _, c := range records {

@@ -48,6 +48,8 @@ type checkpoint struct {
 
 	routine bool // it is a transient one that no operator has asked for
 
+	stay *rounds.Stay // makes its rounds final ones; may be nil
+
 	spared atomic.Bool // a node has read only what a guest has written since its restore
 	lost   lostWork
 
@@ -66,7 +68,11 @@ func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p P
 			return nil, err
 		}
 	}
-	return r.do(ctx, store.Checkpoint, req.GetCluster(), operationID(store.Checkpoint, req.GetRequestId()), r.checkpointing(req, p))
+	var o operation = r.checkpointing(req, p)
+	if req.GetThenStop() {
+		o = r.thenStopping(req, p)
+	}
+	return r.do(ctx, store.Checkpoint, req.GetCluster(), operationID(store.Checkpoint, req.GetRequestId()), o)
 }
 
 // BeginCheckpoint returns as soon as a checkpoint has begun, which then continues while the term lasts.
@@ -162,7 +168,11 @@ func (c *checkpoint) checkTime() error {
 // taken adds this checkpoint to what is known about those of its cluster.
 func (c *checkpoint) taken(k store.Checkpoints) store.Checkpoints {
 	cost := c.Clock.Since(c.asked)
-	return k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost).Losing(c.lost.most())
+	k = k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost)
+	if c.stay != nil { // it says nothing about the work that running guests lose
+		return k
+	}
+	return k.Losing(c.lost.most())
 }
 
 // checkImage checks the image of a node, and notes whether it says anything about the cost of a full checkpoint.
@@ -200,6 +210,9 @@ func optionsOf(req *api.CheckpointRequest, s *spec.Spec) (round.Options, error) 
 		PauseBudget: s.Policies.PauseBudget, DiscardChannels: req.GetDiscardChannels(),
 		Cut: cut, SkewBudget: s.Policies.SkewBudget, GuestTimeout: s.Policies.GuestTimeout,
 		Mode: mode, Full: req.GetFull(), Audit: req.GetAudit(),
+	}
+	if req.GetThenStop() && cut != round.CutBarrier {
+		return options, fault.New(fault.Invalid, "a final checkpoint pauses all guests at once, so its cut is a barrier")
 	}
 	return options, fault.Wrap(fault.Invalid, options.Check(), "")
 }
@@ -286,7 +299,7 @@ func (c *checkpoint) take(ctx context.Context) (*api.Event, error) {
 func (c *checkpoint) job(epoch uint64) rounds.Job {
 	return rounds.Job{
 		Round: round.ID{Cluster: c.cluster.Name, Epoch: round.Epoch(epoch)}, Fence: c.Term.Fence().API(),
-		Members: c.members, MemoryBytes: c.memory, Options: c.options,
+		Members: c.members, MemoryBytes: c.memory, Options: c.options, Stay: c.stay,
 		Lost: c.Nodes.Lost, CheckImage: c.checkImage, Progress: c.progress,
 	}
 }
@@ -363,7 +376,7 @@ func cutFor(req *api.CheckpointRequest, s *spec.Spec) (round.Cut, error) {
 	if req.Cut != nil {
 		return req.GetCut().Domain()
 	}
-	if len(s.OffFabric()) > 0 {
+	if len(s.OffFabric()) > 0 || req.GetThenStop() {
 		return round.CutBarrier, nil
 	}
 	return round.CutColoured, nil

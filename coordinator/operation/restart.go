@@ -73,21 +73,6 @@ func (r *restart) answer(_ context.Context, c store.Cluster, done store.Completi
 	return &api.Event{Result: &api.Event_Restart{Restart: report}}, nil
 }
 
-// Move ends the guests of a cluster and places them anew, from its newest checkpoint. It uses none that is
-// older than oldest.
-func (r *Runner) Move(ctx context.Context, cluster string, oldest uint64, p Progress) (*api.Event, error) {
-	o, err := r.restarting(&api.RestartRequest{Cluster: cluster, Rollback: true}, p)
-	if err != nil {
-		return nil, err
-	}
-	o.search.oldest = oldest
-	result, err := r.do(ctx, store.Restart, cluster, "", &conditional{restart: o, holds: func(c store.Cluster) bool { return c.Since < oldest }})
-	if err != nil {
-		return nil, err
-	}
-	return o.arrive(ctx, result)
-}
-
 // rehearse does a dry run. It changes nothing, so it does not claim the cluster.
 func (r *restart) rehearse(ctx context.Context) (*api.Event, error) {
 	end, err := r.Term.UsePacks(ctx, term.Work{Text: "dry run for cluster " + r.cluster, Cluster: r.cluster})

@@ -112,7 +112,7 @@ func (r *Runner) claim(ctx context.Context, kind store.Kind, cluster string, w t
 			return nil, err
 		}
 	}
-	release, err := r.Term.Claim(ctx, cluster, w)
+	release, err := r.claimCluster(ctx, cluster, w)
 	if err != nil {
 		endUse()
 		return nil, err

@@ -21,6 +21,7 @@ type stop struct {
 	*Runner
 	name     string
 	progress Progress
+	waits    store.Waiting // zero: the cluster is to stay stopped
 
 	cluster store.Cluster   // set by plan
 	stored  store.Operation // record left by another leader; only for recover
@@ -48,6 +49,9 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	id, err := s.begin(ctx, store.Operation{Kind: store.Stop, Cluster: s.name}, func(c *store.Cluster) error {
 		c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STOPPING, ""
 		c.Desired, c.Recovery = api.ClusterState_CLUSTER_STATE_STOPPED, store.Recovery{}
+		if c.Waiting = s.waits; c.Waits() { // its checkpoint may have only one copy soon
+			c.Tier.Urgent = len(c.Tier.Kept) > 0
+		}
 		c.EndIncarnation(s.Clock.Now())
 		return nil
 	})

@@ -17,7 +17,14 @@ import (
 // summary describes the result of an operation for the history. result may be nil.
 func summary(result *api.Event) history.Result {
 	if c := result.GetCheckpoint(); c != nil {
-		return history.Result{Text: strings.Join(append([]string{"took " + c.GetId()}, c.GetWarnings()...), "; "), Checkpoint: c.GetId(), Report: result}
+		texts := []string{"took " + c.GetId()}
+		if c.GetStopped() {
+			texts[0] += " and stopped the cluster"
+		}
+		if c.GetNotFinal() != "" {
+			texts = append(texts, "not final: "+c.GetNotFinal())
+		}
+		return history.Result{Text: strings.Join(append(texts, c.GetWarnings()...), "; "), Checkpoint: c.GetId(), Report: result}
 	}
 	report := result.GetRestart()
 	if report == nil {

@@ -21,6 +21,8 @@ import (
 // ErrDirect says that the tiers cannot take a checkpoint until one has gone straight to the repository.
 var ErrDirect = errors.New("the next checkpoint goes straight to the repository")
 
+var errNoBase = errors.New("the guests have no stable checkpoint to build on, as after a start or rollback")
+
 // TakeTransient takes a transient checkpoint that no operator has asked for. It touches neither the repository nor the
 // history, and gives way to operators' commands.
 //
@@ -89,7 +91,7 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 		return nil, err
 	}
 	if ledger.Base < c.cluster.Since {
-		return nil, fallThrough{errors.New("the guests have no stable checkpoint to build on, as after a start or rollback")}
+		return nil, fallThrough{errNoBase}
 	}
 	if !c.routine && c.baseIsDamaged(ctx) {
 		return nil, fallThrough{errors.New("the stable checkpoint to build on is damaged")}

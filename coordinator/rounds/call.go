@@ -50,8 +50,10 @@ func (r *run) call(ctx context.Context, req round.Request, post func(func())) {
 	})
 }
 
-func (r *run) wire() *api.Round {
-	return &api.Round{Fence: r.job.Fence, Cluster: r.job.Round.Cluster, Epoch: uint64(r.job.Round.Epoch)}
+func (r *run) wire() *api.Round { return wireOf(r.job) }
+
+func wireOf(job Job) *api.Round {
+	return &api.Round{Fence: job.Fence, Cluster: job.Round.Cluster, Epoch: uint64(job.Round.Epoch)}
 }
 
 func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClient, req round.Request, post func(func())) error {
@@ -60,7 +62,7 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 		Mode: api.CaptureModeOf(req.Options.Mode), Full: req.Options.Full, Audit: req.Options.Audit,
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
-		GuestTimeoutMs: uint64(req.Options.GuestTimeout.Milliseconds()),
+		GuestTimeoutMs: uint64(req.Options.GuestTimeout.Milliseconds()), StayMs: uint64(req.Options.Stay.Milliseconds()),
 	}
 	if r.job.Transient != nil {
 		msg.Transient = r.job.Transient(node.Name)

@@ -183,6 +183,9 @@ type Job struct {
 	// Transient returns the options of a member if the round writes to the tiers. Optional.
 	Transient func(node string) *api.TransientRound
 
+	// Stay makes the round a final one. The cut must then be a barrier. Optional.
+	Stay *Stay
+
 	// Lost returns the reason why a node is believed dead, or nil. Optional.
 	Lost func(node string) error
 	// CheckImage returns an error if a node's part of the checkpoint is not as expected.
@@ -224,6 +227,10 @@ func ticks(d time.Duration) int { return int(d/tick) + 1 }
 // because this coordinator no longer leads, the round is left to the successor, and its
 // outcome is unknown here.
 func (d *Driver) Run(ctx, asked context.Context, job Job) error {
+	if job.Stay != nil {
+		job.Options.Stay = stayLease
+		job.Stay.begin(ctx, job)
+	}
 	lead, err := round.NewLead(round.LeadConfig{
 		Round: job.Round, Token: round.Token(job.Fence.GetToken()), Members: names(job.Members),
 		Options: job.Options, Budgets: d.budgets(job, job.Options),
@@ -252,6 +259,9 @@ func (d *Driver) Recover(ctx context.Context, rec round.Record, job Job) (round.
 	lead.Cancel("") // shortens the wait for a repository that does not answer
 	run := d.newRun(lead, job)
 	run.loop(ctx, context.WithoutCancel(ctx))
+	if rec.Options.Stay > 0 && run.result.Outcome != round.Aborted { // nobody is left who would end the guests
+		d.StayOf(job).Resume(ctx)
+	}
 	if run.result.Outcome == round.OutcomeNone {
 		return round.OutcomeNone, run.failure()
 	}

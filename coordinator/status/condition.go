@@ -128,6 +128,8 @@ func Word(s api.ClusterState) string {
 		return "degraded"
 	case api.ClusterState_CLUSTER_STATE_ENDED:
 		return "ended"
+	case api.ClusterState_CLUSTER_STATE_WAITING:
+		return "waiting"
 	default:
 		return s.String()
 	}

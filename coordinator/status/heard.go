@@ -49,7 +49,7 @@ func (h Heard) Guests(c store.Cluster) []*api.GuestStatus {
 // State returns the state of a cluster and its reason, as in api.Cluster.
 func (h Heard) State(c store.Cluster) (_ api.ClusterState, reason string) {
 	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
-		return c.State, c.Reason
+		return recorded(c)
 	}
 	return condition(h.Guests(c), h.alive)
 }

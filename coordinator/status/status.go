@@ -93,16 +93,17 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	all := make([]*api.Cluster, 0, len(recs))
 	for _, rec := range recs {
 		out := &api.Cluster{
-			Name: rec.Name, State: rec.State, Epoch: rec.Epoch, SpecYaml: rec.Spec,
-			Reason: rec.Reason, CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
+			Name: rec.Name, Epoch: rec.Epoch, SpecYaml: rec.Spec, WaitsWith: waitsWith(rec),
+			CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
 		}
+		out.State, out.Reason = recorded(rec)
 		if caller.Role == identity.Viewer { // user_data, command lines and hooks may contain secrets
 			out.SpecYaml = []byte("# A viewer may not read the specification.\n")
 		}
 		if out.Job = rec.Job.API(); !rec.Job.Ended.IsZero() {
 			out.JobEndedUnixNs = rec.Job.Ended.UnixNano()
 		}
-		if rec.ShouldRun() {
+		if rec.ShouldRun() || rec.Waits() {
 			out.DesiredState = api.ClusterState_CLUSTER_STATE_RUNNING
 		}
 		s, err := spec.Stored(rec.Name, rec.Spec)

@@ -159,7 +159,7 @@ func (c *Cluster) Raised(automatic bool, now time.Time) {
 	c.Desired, c.Lineage.Begun = api.ClusterState_CLUSTER_STATE_RUNNING, now
 	c.Checkpoints, c.Recovery, c.Replaced = c.Checkpoints.Forgiven(), c.Recovery.Healed(), fencing.Off
 	c.Tier.Ledger, c.Tier.Unprotected = c.Tier.Restarted(c.Since, c.Lineage.Origin), ""
-	c.Tier.Brake = tier.Brake{}
+	c.Tier.Brake, c.Waiting = tier.Brake{}, Waiting{}
 	if !automatic {
 		c.Recovery = Recovery{}
 	}

@@ -73,6 +73,7 @@ type Cluster struct {
 	Tier        Tier
 	Trickle     Trickle
 	Recovery    Recovery
+	Waiting     Waiting
 	Reliability Reliability
 	Job         Job
 	Completed   Completions

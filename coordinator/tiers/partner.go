@@ -55,8 +55,12 @@ func (t *Tiers) Partners(
 		return nil, fault.New(fault.Unavailable,
 			"node %s has %w: no node in another failure group has a tier that it can use", lonely[0], ErrNoPartner)
 	}
+	more, err := t.outlastCordons(ctx, c, members, spare, names)
+	if err != nil {
+		return nil, err
+	}
 	holders := map[string]*api.TierHolder{}
-	for _, n := range slices.Concat(members, spare) {
+	for _, n := range slices.Concat(members, spare, more) {
 		holders[n.GetName()] = holderOf(n)
 	}
 	partners := make(map[string]*api.TierHolder, len(names))
@@ -64,6 +68,53 @@ func (t *Tiers) Partners(
 		partners[member] = holders[partner]
 	}
 	return partners, nil
+}
+
+// outlastCordons changes the partners of cordoned members who have each other, because both copies may be about to
+// leave. It returns the further nodes that it has considered.
+func (t *Tiers) outlastCordons(
+	ctx context.Context, c store.Cluster, members, spare []*api.NodeInfo, partners map[string]string,
+) (more []*api.NodeInfo, err error) {
+	cordoned := cordonedOf(members)
+	for _, n := range members {
+		if !cordoned[n.GetName()] || !cordoned[partners[n.GetName()]] {
+			continue
+		}
+		choose := func() map[string]string {
+			staying := slices.DeleteFunc(slices.Concat(members, spare, more), unfit)
+			chosen, _ := tier.Partners(nodesOf([]*api.NodeInfo{n}), nodesOf(staying), c.Tier.Partners)
+			return chosen
+		}
+		if len(choose()) == 0 && !store.IsJobCluster(c.Name) {
+			found, err := t.others(ctx, n.GetTier().GetFailureGroup(), 1)
+			if err != nil {
+				return nil, err
+			}
+			more = append(more, found...)
+		}
+		maps.Copy(partners, choose())
+	}
+	return more, nil
+}
+
+func cordonedOf(nodes []*api.NodeInfo) map[string]bool {
+	cordoned := map[string]bool{}
+	for _, n := range nodes {
+		cordoned[n.GetName()] = n.GetCordon() != ""
+	}
+	return cordoned
+}
+
+// CheckStaying returns an error unless each part of the next round would have a copy on a node that is not cordoned.
+func (t *Tiers) CheckStaying(ctx context.Context, c store.Cluster, members []*api.NodeInfo) error {
+	partners, err := t.Partners(ctx, c, members)
+	cordoned := cordonedOf(members)
+	for _, name := range slices.Sorted(maps.Keys(partners)) {
+		if cordoned[name] && cordoned[partners[name].GetNode()] {
+			return fault.New(fault.Unavailable, "node %s has %w that stays", name, ErrNoPartner)
+		}
+	}
+	return err
 }
 
 // former returns the partners of the last round that have no guests of the cluster, and can go on.

@@ -44,7 +44,7 @@ func (s Site) clusterRow(c store.Cluster, heard status.Heard) clusterRow {
 	switch {
 	case standing.Stuck(), standing.Failure != store.Healthy:
 		row.Mood = bad
-	case warning != "":
+	case warning != "", state == api.ClusterState_CLUSTER_STATE_WAITING:
 		row.Mood = warn
 	case state == api.ClusterState_CLUSTER_STATE_RUNNING:
 		row.Mood = good

@@ -39,6 +39,7 @@ type clusterRecord struct {
 	Tier        store.Tier         `json:"tier,omitzero"`
 	Trickle     store.Trickle      `json:"trickle,omitzero"`
 	Recovery    store.Recovery     `json:"recovery,omitzero"`
+	Waiting     store.Waiting      `json:"waiting,omitzero"`
 	Reliability store.Reliability  `json:"reliability,omitzero"`
 	Job         store.Job          `json:"job,omitzero"`
 	Completed   store.Completions  `json:"completed,omitempty"`
@@ -110,7 +111,7 @@ func encodeCluster(c store.Cluster) (string, error) {
 		Since:       c.Since,
 
 		Desired: c.Desired, Fencing: c.Fencing, Replaced: c.Replaced, Lineage: c.Lineage,
-		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed,
+		Recovery: c.Recovery, Reliability: c.Reliability, Job: c.Job, Completed: c.Completed, Waiting: c.Waiting,
 		StandardDevices: c.StandardDevices, Tier: c.Tier, Trickle: c.Trickle, Retention: c.Retention,
 	}
 	if k := c.Checkpoints; k != (store.Checkpoints{}) {
@@ -142,7 +143,7 @@ func decodeCluster(name string, kv, spec, epoch *mvccpb.KeyValue) (store.Cluster
 		Since:       r.Since,
 
 		Desired: r.Desired, Fencing: r.Fencing, Replaced: r.Replaced, Lineage: r.Lineage,
-		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed,
+		Recovery: r.Recovery, Reliability: r.Reliability, Job: r.Job, Completed: r.Completed, Waiting: r.Waiting,
 		StandardDevices: r.StandardDevices, Tier: r.Tier, Trickle: r.Trickle, Retention: r.Retention,
 	}
 	if k := r.Checkpoints; k != nil {

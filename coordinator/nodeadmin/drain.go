@@ -1,0 +1,163 @@
+package nodeadmin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/coordinator/assign"
+	"fermata/coordinator/history"
+	"fermata/coordinator/operation"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/status"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// stepDrain names the progress events of a drain itself.
+const stepDrain = "drain"
+
+// maxWithin bounds the time that a node may name.
+const maxWithin = 24 * time.Hour
+
+// Drain cordons a node and moves its clusters to other nodes. A cluster that cannot move is part of the report, not an
+// error. When ctx ends, the remaining clusters stay where they are.
+func (a Admin) Drain(ctx context.Context, req *api.DrainNodeRequest, p operation.Progress) (*api.Event, error) {
+	return a.drain(ctx, req.GetName(), req.GetWithinMs(), p, func(ctx context.Context, _ string) string {
+		return cmp.Or(req.GetReason(), "drained by "+history.Current(ctx).By)
+	})
+}
+
+// Leave is Drain at the request of the node itself. It keeps a cordon that exists.
+func (a Admin) Leave(ctx context.Context, req *api.LeaveRequest, p operation.Progress) (*api.Event, error) {
+	if req.GetWithinMs() == 0 {
+		return nil, fault.New(fault.Invalid, "within_ms is missing")
+	}
+	p(&api.Event{Step: stepDrain, Node: req.GetNode()}) // the node looks for the leader, and has little time
+	return a.drain(ctx, req.GetNode(), req.GetWithinMs(), p, func(_ context.Context, now string) string {
+		return cmp.Or(now, leaving)
+	})
+}
+
+// drain gives the node the cordon that a function returns for the present one.
+func (a Admin) drain(
+	ctx context.Context, node string, withinMs uint64, p operation.Progress, cordon func(context.Context, string) string,
+) (*api.Event, error) {
+	if withinMs > uint64(maxWithin.Milliseconds()) {
+		return nil, fault.New(fault.Invalid, "within: at most %s", maxWithin)
+	}
+	deadline := time.Now().Add(time.Duration(withinMs) * time.Millisecond)
+	report := &api.DrainReport{Node: node, WithinMs: withinMs}
+	reported := false
+	err := a.run(ctx, history.Drain, node, func(ctx context.Context) (string, error) {
+		_, err := a.Nodes.ChangeCordon(ctx, node, func(now string) string { return cordon(ctx, now) })
+		switch {
+		case err != nil:
+		case withinMs == 0:
+			err = a.moveAll(ctx, report, p)
+		default:
+			err = evacuation{Admin: a, node: node, deadline: deadline, progress: p}.run(ctx, report)
+		}
+		if err != nil {
+			return "", err
+		}
+		reported = true
+		return summary(report)
+	})
+	if !reported {
+		return nil, err
+	}
+	return &api.Event{Result: &api.Event_Drain{Drain: report}}, nil
+}
+
+// summary returns the end of a drain for the history.
+func summary(report *api.DrainReport) (string, error) {
+	var stuck, waiting []string
+	for _, c := range report.GetClusters() {
+		if c.GetProblem() != "" {
+			stuck = append(stuck, c.GetName())
+		} else if c.GetWaiting() != "" {
+			waiting = append(waiting, c.GetName())
+		}
+	}
+	if len(stuck) > 0 {
+		return "", fault.New(fault.Busy, "not moved: %s", strings.Join(stuck, ", "))
+	}
+	moved := fmt.Sprintf("clusters moved: %d", len(report.GetClusters())-len(waiting))
+	if len(waiting) > 0 {
+		moved += "; waiting: " + strings.Join(waiting, ", ")
+	}
+	return moved, nil
+}
+
+// moveAll moves the clusters of a node one after the other, and fills in the report.
+func (a Admin) moveAll(ctx context.Context, report *api.DrainReport, p operation.Progress) error {
+	node := report.GetNode()
+	clusters, err := a.clustersOn(ctx, node)
+	if err != nil {
+		return err
+	}
+	for i, c := range clusters {
+		nth := fmt.Sprintf("cluster %s (%d of %d)", c.Name, i+1, len(clusters))
+		p(&api.Event{Step: stepDrain, Node: node, Text: "moving " + nth})
+		var taken *api.Checkpoint
+		err := a.checkMovable(ctx, c, node)
+		if err == nil {
+			taken, err = a.Operations.Relocate(ctx, c.Name, p)
+		}
+		if ctx.Err() != nil {
+			return fault.Wrap(fault.Aborted, context.Cause(ctx), "cancelled at %s; the node stays cordoned", nth)
+		}
+		report.Clusters = append(report.Clusters, drained(c.Name, taken, err))
+	}
+	all, err := a.Store.Clusters(ctx)
+	for _, c := range all {
+		stays := slices.ContainsFunc(report.Clusters, func(d *api.DrainedCluster) bool {
+			return d.GetName() == c.Name && d.GetProblem() != ""
+		})
+		if !stays && holdsParts(c, node) {
+			report.Parts = append(report.Parts, a.handOn(ctx, c, node, p))
+		}
+	}
+	return err
+}
+
+// drained returns the entry of a report. taken may be nil.
+func drained(cluster string, taken *api.Checkpoint, err error) *api.DrainedCluster {
+	if err != nil {
+		return &api.DrainedCluster{Name: cluster, Problem: text.OneLine(err)}
+	}
+	return &api.DrainedCluster{
+		Name: cluster, CheckpointId: taken.GetId(), Final: taken.GetFinal(), NotFinal: taken.GetNotFinal(),
+	}
+}
+
+// checkMovable says why a cluster cannot leave a node, before a checkpoint is taken in vain.
+func (a Admin) checkMovable(ctx context.Context, c store.Cluster, node string) error {
+	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+		return fmt.Errorf("it is %s", status.Word(c.State))
+	}
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return err
+	}
+	pinned := assign.AsPinned(s, c.Assignments)
+	for _, g := range s.Guests {
+		switch {
+		case g.Adopt != "":
+			return fmt.Errorf("guest %s is adopted, so only its owner can start it elsewhere", g.Name)
+		case pinned.On[g.Name] == node:
+			return fmt.Errorf("guest %s is pinned to the node; take a checkpoint, and use `fermata rollback %s --on %[1]s=NODE`", g.Name, c.Name)
+		}
+	}
+	seen, err := a.Nodes.Inventory(ctx)
+	if err == nil {
+		_, err = assign.Guests(s, seen, pinned)
+	}
+	return err
+}

@@ -1,0 +1,164 @@
+package operation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fermata/coordinator/deploy"
+	"fermata/coordinator/rounds"
+	"fermata/coordinator/store"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
+	"fermata/protocol/text"
+)
+
+// final is a checkpoint whose guests stay paused after the cut, so that they can be ended without having run again. Its
+// user must call resume in the end.
+type final struct {
+	*checkpoint
+	limit *standstill
+
+	obstacle error // why the guests run on after the cut, as they do with older agents; set by plan
+}
+
+// finalising returns the checkpoint of a request with ThenStop. The guests run again at deadline, unless that is zero.
+func (r *Runner) finalising(req *api.CheckpointRequest, deadline time.Time, p Progress) *final {
+	limit := &standstill{deadline: deadline}
+	return &final{checkpoint: r.checkpointing(req, limit.noting(p)), limit: limit}
+}
+
+func (f *final) plan(ctx context.Context) error {
+	if err := f.limit.run(ctx, f.checkpoint.plan); err != nil || f.first != nil {
+		return err
+	}
+	for _, g := range f.spec.Guests {
+		if g.Adopt != "" {
+			return fault.New(fault.Invalid, "guest %s is adopted, so only its owner can end it", g.Name)
+		}
+	}
+	for _, info := range f.infos {
+		if info.GetAlive() && !slices.Contains(info.GetFeatures(), api.FeatureFinal) {
+			f.obstacle = fmt.Errorf("the agent of node %s is too old to keep guests paused", info.GetName())
+			ordinary, err := cutFor(&api.CheckpointRequest{Cut: f.req.Cut}, f.spec)
+			f.options.Cut = ordinary
+			return err
+		}
+	}
+	// The cut gets as long as a coloured one. The guests will be paused for longer anyway.
+	f.options.PauseBudget += f.options.SkewBudget
+	f.stay = f.Rounds.NewStay()
+	return nil
+}
+
+func (f *final) run(ctx context.Context) (result *api.Event, err error) {
+	err = f.limit.run(ctx, func(ctx context.Context) (err error) {
+		result, err = f.checkpoint.run(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, fault.WithHint(err, "the checkpoint was not final: the guests go on")
+	}
+	return result, nil
+}
+
+// paused returns nil if no guest has run since the cut.
+func (f *final) paused() error {
+	if f.stay == nil {
+		return f.obstacle
+	}
+	return f.stay.Paused(f.Term.Context())
+}
+
+// resume lets the guests run, unless they have been ended.
+func (f *final) resume() {
+	if f.stay != nil {
+		f.stay.Resume(f.Term.Context())
+	}
+}
+
+// ended completes the report of the checkpoint when its guests have ended.
+func (f *final) ended(taken *api.Checkpoint) {
+	ran := f.obstacle
+	if f.stay != nil {
+		ran = f.stay.Ended(f.Term.Context())
+	}
+	taken.Stopped, taken.Final = true, ran == nil
+	if ran != nil {
+		taken.NotFinal = text.OneLine(ran)
+	}
+}
+
+// stop ends the guests, whether they have run since the cut or not.
+func (f *final) stop(ctx context.Context, taken *api.Checkpoint, waits store.Waiting) error {
+	o := &stop{Runner: f.Runner, name: f.cluster.Name, progress: f.progress, waits: waits, cluster: f.cluster}
+	if _, err := o.run(ctx); err != nil {
+		return fmt.Errorf("took %s, but could not stop the cluster: %w", taken.GetId(), err)
+	}
+	f.ended(taken)
+	return nil
+}
+
+// thenStop is the operation that takes a final checkpoint and stops its cluster. If a guest has run since the cut, it
+// lets all run on instead.
+type thenStop struct{ *final }
+
+func (r *Runner) thenStopping(req *api.CheckpointRequest, p Progress) thenStop {
+	var deadline time.Time
+	if by := req.GetFinishByUnixNs(); by != 0 {
+		deadline = time.Now().Add(r.Clock.Until(time.Unix(0, by)))
+	}
+	return thenStop{r.finalising(req, deadline, p)}
+}
+
+func (t thenStop) run(ctx context.Context) (*api.Event, error) {
+	defer t.resume()
+	result, err := t.final.run(ctx)
+	if err != nil {
+		return nil, err
+	}
+	taken := result.GetCheckpoint()
+	if t.first != nil {
+		return result, t.recall(ctx, taken)
+	}
+	ran := t.paused()
+	if ran == nil && ctx.Err() != nil {
+		ran = errors.New("the command was cancelled after the commit")
+	}
+	if ran != nil {
+		taken.NotFinal = text.OneLine(ran)
+		return result, nil
+	}
+	return result, t.stop(ctx, taken, store.Waiting{})
+}
+
+// recall finds out what has followed the checkpoint of a request that is repeated.
+func (t thenStop) recall(ctx context.Context, taken *api.Checkpoint) error {
+	c, err := t.Store.Cluster(ctx, taken.GetCluster())
+	if err != nil {
+		return err
+	}
+	infos, err := t.Store.NodesNamed(ctx, c.AssignedNodes())
+	if err != nil {
+		return err
+	}
+	job := rounds.Job{Round: round.ID{Cluster: c.Name, Epoch: round.Epoch(taken.GetEpoch())}, Fence: t.Term.Fence().API()}
+	for _, info := range infos {
+		job.Members = append(job.Members, deploy.NodeOf(info))
+	}
+	_, stopped := c.Completed.Find(operationID(store.Checkpoint, t.req.GetRequestId()))
+	switch {
+	case c.Since > taken.GetEpoch():
+		taken.NotFinal = "the cluster has been started again since the first request"
+	case stopped:
+		t.stay = t.Rounds.StayOf(job)
+		t.ended(taken)
+	default:
+		t.stay = t.Rounds.StayOf(job) // the guests may be waiting for the end of their lease
+		taken.NotFinal = "the first request has ended before it could stop the cluster"
+	}
+	return nil
+}

@@ -1,0 +1,16 @@
+package store
+
+// Waiting says that a cluster was saved and stopped because a node has left, and that it is to go on when there is room.
+// Its desired state is stopped meanwhile, so a leader that does not know this record leaves it alone. The zero value
+// says that the cluster does not wait.
+type Waiting struct {
+	Checkpoint uint64 `json:"checkpoint"`       // epoch of the one that has saved it
+	Node       string `json:"node"`             // that has left
+	Reason     string `json:"reason,omitempty"` // why it has not been restarted; empty: that has not been tried
+}
+
+// Waits reports whether the cluster is waiting, or being stopped or restarted for that. The cluster of a job waits only
+// until its attempt has left, because the batch system finds the room.
+func (c Cluster) Waits() bool {
+	return c.Waiting.Checkpoint != 0 && (c.Job.ID == "" || c.Job.Runs())
+}

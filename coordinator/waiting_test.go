@@ -1,0 +1,161 @@
+package coordinator_test
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+
+	"fermata/coordinator/coordinatortest"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+const minuteMs = 60_000
+
+// leave lets a node leave, and returns the clusters of the report.
+func (c *client) leave(node string) []*api.DrainedCluster {
+	c.rig.t.Helper()
+	e, err := follow(c.registry.Leave(c.rig.t.Context(), &api.LeaveRequest{Node: node, WithinMs: minuteMs}))
+	if err != nil {
+		c.rig.t.Fatal(err)
+	}
+	return e.GetDrain().GetClusters()
+}
+
+// comeBack returns the cordon that remains.
+func (c *client) comeBack(node string) string {
+	c.rig.t.Helper()
+	reply, err := c.registry.Return(c.rig.t.Context(), &api.ReturnRequest{Node: node})
+	if err != nil {
+		c.rig.t.Fatal(err)
+	}
+	return reply.GetCordon()
+}
+
+func (c *client) awaitRunning(cluster string) {
+	c.rig.t.Helper()
+	c.rig.await(cluster+" runs", func() bool { return c.state(cluster) == api.ClusterState_CLUSTER_STATE_RUNNING })
+}
+
+func TestDrainWithin_SavesAllClustersAtOnce(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	pinned := append(specOf("db", "a"), "    node: n1\n"...)
+	if _, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: pinned}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.startCluster("db"); err != nil {
+		t.Fatal(err)
+	}
+	var both sync.WaitGroup
+	both.Add(2)
+	for range 2 {
+		l.agents["n1"].Inject(coordinatortest.Persist, func(_ context.Context, work func() error) error {
+			both.Done()
+			both.Wait()
+			return work()
+		})
+	}
+	e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs}))
+	all := e.GetDrain().GetClusters()
+	if err != nil || len(all) != 2 {
+		t.Fatalf("%v, %v", all, err)
+	}
+	if db := all[0]; !db.GetFinal() || db.GetProblem() != "" || !strings.Contains(db.GetWaiting(), "cordoned") {
+		t.Errorf("%v; want db to wait", db)
+	}
+	if web := all[1]; !web.GetFinal() || web.GetProblem()+web.GetWaiting() != "" || len(l.agents["n2"].Running("web")) != 2 {
+		t.Errorf("%v, guests %v; want web on n2", web, l.guests("web"))
+	}
+	if cordon := c.comeBack("n1"); cordon == "" {
+		t.Error("the node has lifted the cordon of an operator's drain")
+	}
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n1"}); err != nil {
+		t.Fatal(err)
+	}
+	c.awaitRunning("db")
+}
+
+func TestWaiting_EndsWhenThereIsRoomUnderAnotherLeader(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	l.touch("web", "a", 7)
+	first := c.leave("n1")
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "saved as "+first[0].GetCheckpointId())
+	_, err := c.startCluster("web")
+	wantFault(t, err, fault.Busy, "is waiting")
+	c.stop()
+	c = l.ready(1)
+	if again := c.leave("n1"); again[0].GetCheckpointId() != first[0].GetCheckpointId() || again[0].GetWaiting() == "" {
+		t.Errorf("a repeated request reports %v, and the first %v", again, first)
+	}
+	l.addAgent("n2")
+	c.awaitRunning("web")
+	if len(l.agents["n2"].Running("web")) != 2 || l.memory("web", "a")[0] != 7 {
+		t.Errorf("guests %v", l.guests("web"))
+	}
+}
+
+func TestWaiting_IsEndedByAStop(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	c.running("db", "a")
+	c.leave("n1")
+	if _, err := c.stopCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+	if cordon := c.comeBack("n1"); cordon != "" {
+		t.Errorf("cordon %q remains", cordon)
+	}
+	c.awaitRunning("db")
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_STOPPED, "")
+}
+
+func TestWaiting_GoesBackToNoOlderCheckpoint(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	c.mustCheckpoint("web")
+	id := c.leave("n1")[0].GetCheckpointId()
+	if _, err := c.DeleteCheckpoint(t.Context(), &api.DeleteCheckpointRequest{Id: id}); err != nil {
+		t.Fatal(err)
+	}
+	c.comeBack("n1")
+	l.await("the wait ends", func() bool { return c.state("web") != api.ClusterState_CLUSTER_STATE_WAITING })
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_STOPPED, "cannot go on from "+id)
+}
+
+func TestLeave_KeepsAnOperatorsCordon(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n1", Cordoned: true, Reason: "fan"}); err != nil {
+		t.Fatal(err)
+	}
+	c.leave("n1")
+	if cordon := c.comeBack("n1"); cordon != "fan" {
+		t.Errorf("cordon %q", cordon)
+	}
+}
+
+func TestDrainWithin_WarnsEarlyAndLetsGuestsRunIfTimeIsShort(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Hang())
+	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: 1000})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if first, err := stream.Recv(); err != nil || !strings.HasPrefix(first.GetText(), api.WorkAtRisk) {
+		t.Errorf("the first event is %v, %v", first, err)
+	}
+	e, err := follow(stream, nil)
+	if all := e.GetDrain().GetClusters(); err != nil || !strings.Contains(all[0].GetProblem(), "time is over") {
+		t.Errorf("%v, %v", all, err)
+	}
+	c.wantGoingOn()
+}
