@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
 	"fermata/cmd/internal/monitor"
+	"fermata/cmd/internal/node"
 	"fermata/cmd/internal/repo"
 	"fermata/cmd/internal/setup"
 	"fermata/cmd/internal/verb"
@@ -128,7 +129,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op := &verb.Operator{Env: env}
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
-	inGroup(root, groupOperate, campaign.Command(op))
+	inGroup(root, groupOperate, node.Command(op), campaign.Command(op))
 	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)

@@ -125,6 +125,8 @@ type attempt struct {
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
 
+	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
+
 	askAgain   time.Time // for the end
 	unanswered bool      // the latest question for the end has failed
 	trouble    string    // with automatic checkpoints, as last reported to the user
@@ -259,11 +261,17 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 		case <-ctx.Done():
 			return Result{}, context.Cause(ctx)
 		case end := <-w.ended:
+			if errors.Is(end.err, errEvicted) || end.err != nil && a.isEvicted(ctx) {
+				return a.evicted(ctx, w), nil
+			}
 			if !a.isLost(ctx, end.err) {
 				return Result{Outcome: Finished, Status: end.status}, end.err
 			}
 			warning = Lost // the coordinator has noticed it first
 		case end := <-work.ended:
+			if end.err != nil && a.isEvicted(ctx) { // which the work may have noticed first
+				return a.evicted(ctx, w), nil
+			}
 			return a.workEnded(ctx, end)
 		case c := <-w.seen:
 			a.note(c)
@@ -330,7 +338,7 @@ func (a *attempt) askEnd(ctx context.Context) {
 }
 
 func (a *attempt) note(c *api.Cluster) {
-	a.first = cmp.Or(a.first, c)
+	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -396,6 +404,7 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 		defer cancel()
 	}
 	asked, req := time.Now(), &api.CheckpointRequest{Cluster: a.cluster, RequestId: rand.Text()}
+	req.ThenStop = why != Walltime || !a.Stay
 	var result *api.Event
 	var last error
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
@@ -413,6 +422,9 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	}
 	a.saved = true
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
+	if why := result.GetCheckpoint().GetNotFinal(); why != "" {
+		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
+	}
 }
 
 var reasons = map[Warning]string{

@@ -176,6 +176,8 @@ func endingOf(c *api.Cluster) (ending, bool) {
 	r := c.GetRecovery()
 	recovers := r.GetPolicy().GetMode() == "auto" && (r.GetPhase() == "" || r.GetPhase() == "pending")
 	switch {
+	case c.GetWaitsWith() != "":
+		return ending{err: errEvicted}, c.GetState() == api.ClusterState_CLUSTER_STATE_WAITING
 	case c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_STOPPED:
 		return ending{err: fault.New(fault.Aborted, "an operator has stopped the cluster")}, true
 	case r.GetPhase() == "abandoned":

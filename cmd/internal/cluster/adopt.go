@@ -142,7 +142,7 @@ releasing those would end them.`,
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
 			o.Env.OnInterrupt("the guests keep running")
-			return o.call(c.Context(), "release cluster "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "release cluster "+args[0], func(conn *remote.Conn) error {
 				cluster, err := conn.GetCluster(c.Context(), &api.GetClusterRequest{Name: args[0]})
 				if err != nil {
 					return err
@@ -152,7 +152,7 @@ releasing those would end them.`,
 						return fault.New(fault.Invalid, "Fermata itself started guest %s and would end it; use fermata cluster stop", g.GetName())
 					}
 				}
-				_, err = o.follow(c.Context(), func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+				_, err = o.Follow(c.Context(), func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 					return conn.StopCluster(ctx, &api.StopClusterRequest{Name: args[0]})
 				})
 				if err != nil {

@@ -59,7 +59,7 @@ For --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
 			return err
 		}
 		o.Env.OnInterrupt("the branch that is starting is abandoned, and all other guests keep running")
-		return o.call(c.Context(), "branch "+args[0], func(conn *remote.Conn) error {
+		return o.Call(c.Context(), "branch "+args[0], func(conn *remote.Conn) error {
 			return o.branch(c.Context(), conn, names, &api.BranchRequest{
 				CheckpointId: args[0], On: w.guests, Nodes: w.nodes, StepClock: flags.stepClock, Disks: w.disks,
 				Memory: w.memory, SameRandomness: sameRandomness,
@@ -99,11 +99,11 @@ func (o *operator) branch(ctx context.Context, conn *remote.Conn, names []string
 	var all view.Branches
 	for _, name := range names {
 		req.Name = name
-		event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 			return conn.Branch(ctx, req)
 		})
 		if err == nil && event.GetRestart() == nil {
-			err = wrongResult(event)
+			err = verb.WrongResult(event)
 		}
 		if err != nil && len(all.Branches) > 0 {
 			return errors.Join(fmt.Errorf("%s: %w", name, err), o.Print(all))

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -22,9 +23,12 @@ import (
 // cutAuto is the value of --cut that lets the coordinator choose the cut.
 const cutAuto = "auto"
 
+// The values of --then.
+const thenRun, thenStop = "run", "stop"
+
 func newCheckpointCommand(o *operator) *cobra.Command {
 	var req api.CheckpointRequest
-	var mode, cut, finishBy string
+	var mode, cut, finishBy, then string
 	var waits bool
 	c := &cobra.Command{
 		Use:   "checkpoint CLUSTER",
@@ -60,11 +64,18 @@ one may not be durable by then, it is not begun, and the exit status is 12.
 they cannot take it, it is a stable one, and the report says why. With --label,
 its drain begins at once, so that newer ones do not replace it.
 
+--then stop takes a final checkpoint: all guests are paused at once, stay paused
+until it is committed, and are then ended. So a restart repeats no work, and
+storing has all processors. After any failure, at the time of --finish-by, or
+after five minutes without progress, the guests run on instead. If they have run
+after the cut, the report says that it was not final, and the exit status is 11.
+
 With --wait=false, the command prints the operation as soon as it has begun.
 Give its ID to "fermata operations wait".`,
 		Example: `  fermata checkpoint demo
   fermata checkpoint demo --label before-upgrade -o json
-  fermata checkpoint demo --mode live --audit`,
+  fermata checkpoint demo --mode live --audit
+  fermata checkpoint demo --then stop`,
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -87,6 +98,12 @@ Give its ID to "fermata operations wait".`,
 				}
 				req.Cut = api.CutOf(kind).Enum()
 			}
+			switch req.ThenStop = then == thenStop; {
+			case !req.ThenStop && then != thenRun:
+				return app.Usagef("--then %s: want %s or %s", then, thenRun, thenStop)
+			case req.ThenStop && req.Cut != nil && req.GetCut() != api.CutOf(round.CutBarrier):
+				return app.Usagef("--then stop pauses all guests at once, so it excludes --cut %s", cut)
+			}
 			if req.FinishByUnixNs, err = parseDeadline(finishBy, time.Now()); err != nil {
 				return err
 			}
@@ -107,6 +124,8 @@ Give its ID to "fermata operations wait".`,
 	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory to verify change tracking")
 	c.Flags().BoolVar(&req.Transient, "transient", false, "store it only in the tiers of the nodes")
 	c.Flags().StringVar(&finishBy, "finish-by", "", "`time` by which it must be durable")
+	c.Flags().StringVar(&then, "then", thenRun, "what the guests do afterwards: run or stop")
+	verb.Complete(c, "then", []string{thenRun, thenStop})
 	c.Flags().BoolVar(&waits, "wait", true, "wait until it is durable")
 	c.Flags().BoolVar(&req.DiscardChannels, "discard-channels", false, "omit frames in flight, to show that tests notice it")
 	if err := c.Flags().MarkHidden("discard-channels"); err != nil {
@@ -131,7 +150,7 @@ func parseDeadline(value string, now time.Time) (int64, error) {
 }
 
 func (o *operator) beginCheckpoint(ctx context.Context, req *api.CheckpointRequest) error {
-	return o.call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
+	return o.Call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
 		op, err := conn.BeginCheckpoint(ctx, req)
 		if err != nil {
 			return err
@@ -141,10 +160,10 @@ func (o *operator) beginCheckpoint(ctx context.Context, req *api.CheckpointReque
 }
 
 func (o *operator) takeCheckpoint(ctx context.Context, req *api.CheckpointRequest) error {
-	return o.call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
+	return o.Call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
 		call, end := cancelling(ctx, conn, req.GetCluster())
 		defer end()
-		event, err := o.follow(call, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+		event, err := o.Follow(call, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 			return conn.TakeCheckpoint(ctx, req)
 		})
 		if interrupted := ctx.Err() != nil; interrupted && fault.ClassOf(err) == fault.Aborted {
@@ -155,13 +174,26 @@ func (o *operator) takeCheckpoint(ctx context.Context, req *api.CheckpointReques
 		if err != nil {
 			return err
 		}
-		return o.printCheckpoint(event)
+		return cmp.Or(o.printCheckpoint(event), notFinal(req, event.GetCheckpoint()))
 	})
+}
+
+// notFinal returns an error if a checkpoint was to be final, and is not.
+func notFinal(req *api.CheckpointRequest, taken *api.Checkpoint) error {
+	if !req.GetThenStop() || taken.GetFinal() {
+		return nil
+	}
+	guests := "the guests have ended"
+	if !taken.GetStopped() {
+		guests = "the cluster was not stopped"
+	}
+	return fault.New(fault.Aborted, "%s was taken, but is not final, and %s: %s", taken.GetId(), guests,
+		cmp.Or(taken.GetNotFinal(), "the coordinator is too old for --then stop"))
 }
 
 func (o *operator) printCheckpoint(result *api.Event) error {
 	if result.GetCheckpoint() == nil {
-		return wrongResult(result)
+		return verb.WrongResult(result)
 	}
 	return o.Print(view.OfCheckpoint(result.GetCheckpoint()))
 }
@@ -220,7 +252,7 @@ func newCheckpointsListCommand(o *operator) *cobra.Command {
 			if len(args) > 0 {
 				req.Cluster, do = args[0], "list checkpoints of "+args[0]
 			}
-			return o.call(c.Context(), do, func(conn *remote.Conn) error {
+			return o.Call(c.Context(), do, func(conn *remote.Conn) error {
 				reply, err := conn.ListCheckpoints(c.Context(), req)
 				if err != nil {
 					return err
@@ -240,7 +272,7 @@ func newCheckpointsShowCommand(o *operator) *cobra.Command {
 		Args:              verb.CheckpointID,
 		ValidArgsFunction: o.completeCheckpoints,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "show checkpoint "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "show checkpoint "+args[0], func(conn *remote.Conn) error {
 				checkpoint, err := conn.GetCheckpoint(c.Context(), &api.GetCheckpointRequest{Id: args[0]})
 				if err != nil {
 					return err
@@ -263,15 +295,15 @@ lists the affected guests, and the exit status is 10 (corrupt).`,
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
 			o.Env.OnInterrupt("the verification is abandoned, and the guests keep running")
-			return o.call(ctx, "verify checkpoint "+args[0], func(conn *remote.Conn) error {
-				event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+			return o.Call(ctx, "verify checkpoint "+args[0], func(conn *remote.Conn) error {
+				event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 					return conn.VerifyCheckpoint(ctx, &api.VerifyCheckpointRequest{Id: args[0]})
 				})
 				if err != nil {
 					return err
 				}
 				if event.GetVerify() == nil {
-					return wrongResult(event)
+					return verb.WrongResult(event)
 				}
 				doc := view.OfVerifyReport(event.GetVerify())
 				if err := o.Print(doc); err != nil {
@@ -300,7 +332,7 @@ and the command reports no freed bytes.`,
 		Args:              verb.CheckpointID,
 		ValidArgsFunction: o.completeCheckpoints,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "delete checkpoint "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "delete checkpoint "+args[0], func(conn *remote.Conn) error {
 				reply, err := conn.DeleteCheckpoint(c.Context(), &api.DeleteCheckpointRequest{Id: args[0]})
 				if err != nil {
 					return err

@@ -60,7 +60,7 @@ problem with its line. Relative paths are relative to the specification file.`,
 				return err
 			}
 			warnOfFiles(c.Context(), o.Env, data)
-			return o.call(c.Context(), "create cluster "+name, func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "create cluster "+name, func(conn *remote.Conn) error {
 				cluster, err := conn.CreateCluster(c.Context(), &api.CreateClusterRequest{SpecYaml: data})
 				if err != nil {
 					return err
@@ -134,7 +134,7 @@ func newClusterListCommand(o *operator) *cobra.Command {
 		Example: "  fermata cluster list\n  fermata cluster list -o json | jq -r '.clusters[].name'",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			return o.call(c.Context(), "list clusters", func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "list clusters", func(conn *remote.Conn) error {
 				reply, err := conn.ListClusters(c.Context(), &api.ListClustersRequest{})
 				if err != nil {
 					return err
@@ -153,7 +153,7 @@ func newClusterShowCommand(o *operator) *cobra.Command {
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "show cluster "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "show cluster "+args[0], func(conn *remote.Conn) error {
 				cluster, err := conn.GetCluster(c.Context(), &api.GetClusterRequest{Name: args[0]})
 				if err != nil {
 					return err
@@ -248,13 +248,13 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 // call for do, and app.Env.OnInterrupt for onInterrupt.
 func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, open func(context.Context, *remote.Conn) (grpc.ServerStreamingClient[api.Event], error)) error {
 	o.Env.OnInterrupt(onInterrupt)
-	return o.call(ctx, do, func(conn *remote.Conn) error {
-		event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) { return open(ctx, conn) })
+	return o.Call(ctx, do, func(conn *remote.Conn) error {
+		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) { return open(ctx, conn) })
 		if err != nil {
 			return err
 		}
 		if event.GetCluster() == nil {
-			return wrongResult(event)
+			return verb.WrongResult(event)
 		}
 		return o.Print(view.OfCluster(event.GetCluster()))
 	})
@@ -288,7 +288,7 @@ at most 20 s for the drain, and then deletes the cluster in any case.`,
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "delete cluster "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "delete cluster "+args[0], func(conn *remote.Conn) error {
 				ctx, cancel := o.allowForDrain(c.Context(), conn, args[0])
 				defer cancel()
 				reply, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: args[0], Force: force})

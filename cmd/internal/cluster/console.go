@@ -49,11 +49,11 @@ standard input detaches. Escape sequences are kept, unless --raw=false.`,
 			}
 			o.Env.OnInterrupt("the guests keep running")
 			if attach {
-				return o.call(ctx, "attach to "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
+				return o.Call(ctx, "attach to "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
 					return o.attachConsole(ctx, conn, args[0], args[1], out)
 				})
 			}
-			return o.call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
+			return o.Call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
 				req := &api.ConsoleRequest{Cluster: args[0], Guest: args[1], Offset: offset, Follow: follow}
 				stream, err := conn.Console(ctx, req)
 				if err != nil {

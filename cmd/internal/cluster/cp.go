@@ -51,7 +51,7 @@ Patterns match as in a shell, so * does not match names that begin with a dot.`,
 				return err
 			}
 			o.Env.OnInterrupt("unfinished files are removed; the guests keep running")
-			return o.call(c.Context(), "copy to "+args[len(args)-1], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "copy to "+args[len(args)-1], func(conn *remote.Conn) error {
 				doc, err := o.copy(c.Context(), conn, plan)
 				if err != nil {
 					return err

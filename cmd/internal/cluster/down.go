@@ -45,7 +45,7 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx := c.Context()
 		req.Cluster = args[0]
-		return o.call(ctx, "take down cluster "+req.Cluster, func(conn *remote.Conn) error {
+		return o.Call(ctx, "take down cluster "+req.Cluster, func(conn *remote.Conn) error {
 			plan, err := teardown.New(ctx, conn, req)
 			if err != nil {
 				return err
@@ -75,7 +75,7 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 func (o *operator) teardownSteps(conn *remote.Conn, cluster string) teardown.Steps {
 	return teardown.Steps{
 		Stop: func(ctx context.Context) error {
-			_, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+			_, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 				return conn.StopCluster(ctx, &api.StopClusterRequest{Name: cluster})
 			})
 			return err

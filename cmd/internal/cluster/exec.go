@@ -87,7 +87,7 @@ command still runs in the others, and the status is that of the error.`,
 func (e *execution) run(ctx context.Context) error {
 	e.Env.OnInterrupt("the command is ended; the guests keep running")
 	var highest int
-	err := e.call(ctx, "exec in "+e.Cluster, func(conn *remote.Conn) error {
+	err := e.Call(ctx, "exec in "+e.Cluster, func(conn *remote.Conn) error {
 		guests, err := e.Guests(ctx, conn)
 		if err != nil {
 			return err

@@ -20,12 +20,12 @@ import (
 func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, disk string) (id string, err error) {
 	o := &operator{op}
 	o.Env.OnInterrupt("the guests keep running")
-	err = o.call(ctx, "checkpoint "+cluster, func(conn *remote.Conn) error {
+	err = o.Call(ctx, "checkpoint "+cluster, func(conn *remote.Conn) error {
 		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: cluster})
 		switch {
 		case err != nil:
 			return err
-		case c.GetState() == api.ClusterState_CLUSTER_STATE_STOPPED:
+		case c.GetState() == api.ClusterState_CLUSTER_STATE_STOPPED, c.GetWaitsWith() != "":
 			return fault.New(fault.Invalid, "it is stopped; name one of its checkpoints, as in %s@7/%s", cluster, guest)
 		case !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return g.GetName() == guest }):
 			return fault.New(fault.NotFound, "it has no guest %s", guest)
@@ -38,11 +38,11 @@ func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, d
 			o.Env.Notice("warning: its disk may lack what guest %s has written last: run sync: %s",
 				guest, text.Shown(text.OneLine(err)))
 		}
-		event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 			return conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster, Label: "image of " + guest})
 		})
 		if id = event.GetCheckpoint().GetId(); err == nil && id == "" {
-			return wrongResult(event)
+			return verb.WrongResult(event)
 		}
 		return err
 	})

@@ -52,7 +52,7 @@ and new ones work.`,
 				}
 			}
 			o.Env.OnInterrupt("the ports are closed; the guests keep running")
-			return o.call(c.Context(), "forward to "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "forward to "+args[0], func(conn *remote.Conn) error {
 				return o.forward(c.Context(), conn, sel, forwards)
 			})
 		},

@@ -84,7 +84,7 @@ The kinds of events:
 }
 
 func (o *operator) readEvents(ctx context.Context, req *api.ReadHistoryRequest, each func(*api.ReadHistoryReply) error) error {
-	return o.call(ctx, "read events", func(conn *remote.Conn) error {
+	return o.Call(ctx, "read events", func(conn *remote.Conn) error {
 		stream, err := conn.ReadHistory(ctx, req)
 		for err == nil {
 			var reply *api.ReadHistoryReply
@@ -179,7 +179,7 @@ func awaitOperation(ctx context.Context, conn *remote.Conn, id string) (*api.Ope
 func (o *operator) aboutOperation(c *cobra.Command, ask func(ctx context.Context, conn *remote.Conn, id string) (*api.Operation, error)) *cobra.Command {
 	c.Args = verb.Names("ID")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return o.call(c.Context(), fmt.Sprintf("operation %s", args[0]), func(conn *remote.Conn) error {
+		return o.Call(c.Context(), fmt.Sprintf("operation %s", args[0]), func(conn *remote.Conn) error {
 			op, err := ask(c.Context(), conn, args[0])
 			if op == nil {
 				return err
@@ -202,7 +202,7 @@ func newOperationsListCommand(o *operator) *cobra.Command {
 			if len(args) > 0 {
 				req.Cluster = args[0]
 			}
-			return o.call(c.Context(), "list operations", func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "list operations", func(conn *remote.Conn) error {
 				reply, err := conn.ListOperations(c.Context(), &req)
 				if err != nil {
 					return err

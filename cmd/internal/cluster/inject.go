@@ -56,7 +56,7 @@ cannot be done is refused. The kinds are:
 			if err := readFault(c, args[1], req.Fault); err != nil {
 				return app.Usagef("%s", err)
 			}
-			return o.call(c.Context(), "inject a fault into "+req.Cluster, func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "inject a fault into "+req.Cluster, func(conn *remote.Conn) error {
 				return o.inject(c.Context(), conn, req, stays)
 			})
 		},
@@ -164,7 +164,7 @@ func newInjectListCommand(o *operator) *cobra.Command {
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "list the faults of "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "list the faults of "+args[0], func(conn *remote.Conn) error {
 				all, err := conn.ListInjections(c.Context(), &api.ListInjectionsRequest{Cluster: args[0]})
 				if err != nil {
 					return err
@@ -188,7 +188,7 @@ func newInjectClearCommand(o *operator) *cobra.Command {
 		},
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "clear the faults of "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "clear the faults of "+args[0], func(conn *remote.Conn) error {
 				all, err := conn.ClearInjections(c.Context(), &api.ClearInjectionsRequest{Cluster: args[0], Ids: args[1:]})
 				if err != nil {
 					return err

@@ -60,7 +60,7 @@ func (f *restoreFlags) add(c *cobra.Command, o *operator) {
 	c.Flags().BoolVar(&f.lazy, "lazy", false, "load memory and disks while the guests run")
 	c.Flags().BoolVar(&f.eager, "eager", false, "load memory and disks before the guests run")
 	f.disks.add(c)
-	if err := c.RegisterFlagCompletionFunc("on", o.completeNodes); err != nil {
+	if err := c.RegisterFlagCompletionFunc("on", o.CompleteNodes); err != nil {
 		panic(err) // the flag is defined above
 	}
 }

@@ -1,24 +1,11 @@
-// Package cluster holds the commands for clusters, checkpoints and nodes. They ask the
+// Package cluster holds the commands for clusters and checkpoints. They ask the
 // coordinator to do the work.
 package cluster
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"strings"
-
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
-	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/progress"
-	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
-	"fermata/protocol/api"
-	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 // operator calls the coordinator for the commands of this package.
@@ -46,79 +33,8 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newExecCommand(op),
 		newCopyCommand(op),
 		newForwardCommand(op),
-		newNodeCommand(op),
 		newEventsCommand(op),
 		newOperationsCommand(op),
 		newUICommand(op),
 	}
-}
-
-// call connects to the coordinator, runs calls, and closes the connection. do describes the
-// operation, such as "stop cluster demo", and begins every error that call returns.
-func (o *operator) call(ctx context.Context, do string, calls func(*remote.Conn) error) error {
-	target, err := o.Remote.Resolve(o.Env.Getenv)
-	if err != nil {
-		return fmt.Errorf("%s: %w", do, err)
-	}
-	conn, err := remote.Dial(ctx, target)
-	if err != nil {
-		return fmt.Errorf("%s: %w", do, app.Cause(ctx, err))
-	}
-	err = app.Cause(ctx, calls(conn))
-	return errors.Join(verb.Attempt(do, err), conn.Close())
-}
-
-// follow shows the progress of a long call and returns its last event, which holds the
-// result.
-func (o *operator) follow(ctx context.Context, open func(context.Context) (grpc.ServerStreamingClient[api.Event], error)) (*api.Event, error) {
-	// End the stream, too, if this function returns early.
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	display, err := progress.New(ctx, o.Progress, o.Env.Stderr, o.Env.Terminal)
-	if err != nil {
-		return nil, err
-	}
-	defer display.Close()
-	defer o.Env.RedirectNotices(display)()
-	event, err := remote.Result(stream, func(e *api.Event) {
-		if strings.HasPrefix(e.GetText(), api.NothingToBoot) { // must outlast the display
-			o.Env.Notice("warning: guest %s: %s", text.Shown(e.GetGuest()), text.Shown(e.GetText()))
-			return
-		}
-		if strings.HasPrefix(e.GetText(), api.GivesUpWork) { // likewise
-			o.Env.Notice("warning: %s", text.Shown(e.GetText()))
-			return
-		}
-		display.Event(e)
-	})
-	if err != nil {
-		return nil, err
-	}
-	if err = drain(stream); err == nil {
-		display.Done()
-	}
-	return event, err
-}
-
-// drain reads the end of a stream after its result. An error there means that the result is
-// not valid.
-func drain(stream grpc.ServerStreamingClient[api.Event]) error {
-	switch _, err := stream.Recv(); {
-	case errors.Is(err, io.EOF):
-		return nil
-	case err != nil:
-		return err
-	default:
-		return fault.New(fault.Internal, "the coordinator sent another event after the result")
-	}
-}
-
-// wrongResult returns the error for a result of a kind that does not belong to the call.
-func wrongResult(event *api.Event) error {
-	kind := strings.TrimPrefix(fmt.Sprintf("%T", event.GetResult()), "*api.Event_")
-	return fault.New(fault.Internal, "the coordinator sent a result of the wrong kind, %s", strings.ToLower(kind))
 }

@@ -34,7 +34,7 @@ checkpoint failed or was missed, the command shows the reason.`,
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "show policy of cluster "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "show policy of cluster "+args[0], func(conn *remote.Conn) error {
 				cluster, err := conn.GetCluster(c.Context(), &api.GetClusterRequest{Name: args[0]})
 				if err != nil {
 					return err
@@ -162,7 +162,7 @@ the next start or restart on.
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.call(c.Context(), "set policy of cluster "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "set policy of cluster "+args[0], func(conn *remote.Conn) error {
 				cluster, err := conn.GetCluster(c.Context(), &api.GetClusterRequest{Name: args[0]})
 				if err != nil {
 					return err

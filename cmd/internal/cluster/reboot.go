@@ -59,7 +59,7 @@ those that have registered excluded memory.`,
 			return app.Usagef("--timeout %s: want a positive duration", f.timeout)
 		}
 		ctx, g := c.Context(), access.Guest{Cluster: sel.Cluster, Name: sel.Names[0]}
-		return o.call(ctx, "reboot guest "+g.String(), func(conn *remote.Conn) error {
+		return o.Call(ctx, "reboot guest "+g.String(), func(conn *remote.Conn) error {
 			plan, err := reboot.New(ctx, conn, g)
 			if err == nil && f.force {
 				err = confirm(ctx, "this resets guest "+g.String()+", and what it has not written to its disks is lost")

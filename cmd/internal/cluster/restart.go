@@ -102,15 +102,15 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 
 // putBack sends the request for a restart or a rollback, follows it and prints the result.
 func (o *operator) putBack(ctx context.Context, do string, req *api.RestartRequest) error {
-	return o.call(ctx, do, func(conn *remote.Conn) error {
-		event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+	return o.Call(ctx, do, func(conn *remote.Conn) error {
+		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 			return conn.Restart(ctx, req)
 		})
 		if err != nil {
 			return err
 		}
 		if event.GetRestart() == nil {
-			return wrongResult(event)
+			return verb.WrongResult(event)
 		}
 		return o.Print(view.OfRestartReport(event.GetRestart()))
 	})

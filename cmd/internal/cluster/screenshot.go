@@ -37,7 +37,7 @@ replaces an earlier picture, but no other file.`,
 			if doc.File == "-" && isTerminal(o.Env.Stdout) {
 				return app.Usagef("standard output is a terminal; give the name of a file")
 			}
-			return o.call(c.Context(), "take a screenshot of "+doc.Cluster+"/"+doc.Guest, func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "take a screenshot of "+doc.Cluster+"/"+doc.Guest, func(conn *remote.Conn) error {
 				reply, err := conn.Screenshot(c.Context(), &api.ScreenshotRequest{Cluster: doc.Cluster, Guest: doc.Guest})
 				if err != nil {
 					return err

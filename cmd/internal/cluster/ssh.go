@@ -75,7 +75,7 @@ func (o *operator) ssh(ctx context.Context, target, command string, f sshFlags) 
 		return app.Usagef("--stdio and --config exclude each other, a command, --tty and --user")
 	}
 	var status int
-	err = o.call(ctx, "ssh to "+target, func(conn *remote.Conn) error {
+	err = o.Call(ctx, "ssh to "+target, func(conn *remote.Conn) error {
 		if f.config {
 			return o.printSSHConfig(ctx, conn, sel.Cluster)
 		}

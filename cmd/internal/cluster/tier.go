@@ -23,8 +23,8 @@ until it is durable. The guests are not paused, and transient checkpoints go on.
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx := c.Context()
 			o.Env.OnInterrupt("the coordinator completes the drain, and the guests keep running")
-			return o.call(ctx, "drain cluster "+args[0], func(conn *remote.Conn) error {
-				event, err := o.follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+			return o.Call(ctx, "drain cluster "+args[0], func(conn *remote.Conn) error {
+				event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
 					return conn.DrainCheckpoint(ctx, &api.DrainCheckpointRequest{Cluster: args[0]})
 				})
 				if err != nil {

@@ -50,7 +50,7 @@ or after --for.`,
 				return app.Usagef("will not write a binary trace to the terminal: name a file with -w, or use a pipe")
 			}
 			o.Env.OnInterrupt("the trace ends, and the guests keep running")
-			return o.call(c.Context(), "trace "+args[0], func(conn *remote.Conn) error {
+			return o.Call(c.Context(), "trace "+args[0], func(conn *remote.Conn) error {
 				name, err := networkToTrace(c.Context(), conn, args[0], network)
 				if err != nil {
 					return err

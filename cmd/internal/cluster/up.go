@@ -87,7 +87,7 @@ The old cluster keeps running until you take it down.`,
 		if cloudInit && (len(guests) == 0 || unseen) {
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
-		return o.call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {
+		return o.Call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {
 			cluster, err := o.createAndStart(c.Context(), conn, s.Name, canonical)
 			if err == nil && waits && len(guests) > 0 {
 				err = o.awaitBoot(c.Context(), conn, guests, timeout, cloudInit)
@@ -147,7 +147,7 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 		return nil, err
 	}
 	var watched bootWatch
-	event, err := o.follow(ctx, func(ctx context.Context) (_ grpc.ServerStreamingClient[api.Event], err error) {
+	event, err := o.Follow(ctx, func(ctx context.Context) (_ grpc.ServerStreamingClient[api.Event], err error) {
 		watched.ServerStreamingClient, err = conn.StartCluster(ctx, &api.StartClusterRequest{Name: name})
 		return &watched, err
 	})
@@ -157,7 +157,7 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 	case err != nil:
 		return nil, errors.Join(err, forgetCluster(ctx, conn, name))
 	case event.GetCluster() == nil:
-		return nil, wrongResult(event)
+		return nil, verb.WrongResult(event)
 	case watched.unbootable != nil:
 		return nil, fault.New(fault.Invalid, "guest %s: %s (the cluster stays until fermata down)",
 			text.Shown(watched.unbootable.GetGuest()), text.Shown(watched.unbootable.GetText()))

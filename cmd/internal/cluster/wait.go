@@ -49,7 +49,7 @@ is only a warning. A guest in which cloud-init does not run is ready at once.`,
 			}
 			ctx, begun := c.Context(), time.Now()
 			o.Env.OnInterrupt("the guests keep running")
-			return o.call(ctx, "wait for "+args[0], func(conn *remote.Conn) error {
+			return o.Call(ctx, "wait for "+args[0], func(conn *remote.Conn) error {
 				guests, err := sel.Guests(ctx, conn)
 				if err != nil {
 					return err
@@ -57,7 +57,7 @@ is only a warning. A guest in which cloud-init does not run is ready at once.`,
 				if err := o.waitShown(ctx, conn, guests, timeout, cloudInit); err != nil {
 					return err
 				}
-				names := each(guests, func(g access.Guest) string { return g.Name })
+				names := verb.Each(guests, func(g access.Guest) string { return g.Name })
 				return o.Print(view.Logins{Cluster: sel.Cluster, Guests: names, WaitMS: millisSince(begun)})
 			})
 		},

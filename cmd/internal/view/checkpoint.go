@@ -49,6 +49,11 @@ type Checkpoint struct {
 	Damage           string   `json:"damage"`                // why no cluster can be restarted from it; other fields may then be empty
 	Warnings         []string `json:"warnings"`              // problems that did not abort it
 
+	// Only "checkpoint --then stop" has these. The times of the pause are then those of the cut alone.
+	Final    bool   `json:"final,omitempty"`     // the guests have ended, and have not run after the cut
+	NotFinal string `json:"not_final,omitempty"` // why Final is not set
+	Stopped  bool   `json:"stopped,omitempty"`   // the guests have ended
+
 	MaxLostMS float64 `json:"max_lost_ms,omitempty"` // the largest lost_ms of a guest
 
 	// Sums of the guests' fields.
@@ -146,6 +151,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
 		Networks: append([]string{}, m.GetNetworks()...), Unrecorded: append([]string{}, m.GetUnrecorded()...), OffFabric: append([]string{}, m.GetOffFabric()...),
 		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(), Warnings: list(m.GetWarnings()),
+		Final: m.GetFinal(), NotFinal: m.GetNotFinal(), Stopped: m.GetStopped(),
 		Guests: collect(m.GetGuests(), ofGuestReport, func(g GuestPart) string { return g.Name }),
 	}
 	for _, g := range m.GetGuests() {
@@ -212,6 +218,14 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("damage", c.Damage)
 		return f.Write(w)
 	}
+	switch {
+	case c.Final:
+		f.Add("final", "yes: the guests stayed paused after the cut, and have ended")
+	case c.Stopped:
+		f.Add("final", "no, but the guests have ended: "+c.NotFinal)
+	case c.NotFinal != "":
+		f.Add("final", "no: "+c.NotFinal)
+	}
 	when := "durable"
 	if c.Level == api.LevelTransient {
 		f.Add("level", "transient: in the tiers of the nodes, not in the repository")
@@ -221,14 +235,10 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		}
 	}
 	f.Add("qemu", c.QEMUVersion)
-	if c.MaxLostMS > 0 {
+	if c.MaxLostMS > 0 && !c.Final {
 		f.Add("lost work", "about "+render.Millis(c.MaxLostMS)+" ms at most, pause included")
 	}
-	f.Add("pause", fmt.Sprintf("%s ms at most, %s cut, skew %s ms", render.Millis(c.MaxPauseMS), c.Cut, render.Millis(c.SkewMS)))
-	if c.MaxSilentMS > 0 {
-		f.Add("silent", render.Millis(c.MaxSilentMS)+" ms at most without a response from a guest, pause included")
-	}
-	f.Add("resumed", render.Millis(c.ResumedMS)+" ms after the request")
+	c.addPause(&f)
 	durable := render.Millis(c.DurableMS) + " ms after the request"
 	if c.EstimateMS > 0 {
 		durable += " (estimate: " + render.Millis(c.EstimateMS) + " ms)"
@@ -304,6 +314,19 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		return err
 	}
 	return writeDisks(w, c.Guests, func(g GuestPart) (string, []GuestDisk) { return g.Name, g.Disks })
+}
+
+func (c Checkpoint) addPause(f *render.Fields) {
+	cut := fmt.Sprintf("%s ms at most, %s cut, skew %s ms", render.Millis(c.MaxPauseMS), c.Cut, render.Millis(c.SkewMS))
+	if c.Final || c.NotFinal != "" { // the guests have been paused for longer
+		f.Add("cut", cut)
+		return
+	}
+	f.Add("pause", cut)
+	if c.MaxSilentMS > 0 {
+		f.Add("silent", render.Millis(c.MaxSilentMS)+" ms at most without a response from a guest, pause included")
+	}
+	f.Add("resumed", render.Millis(c.ResumedMS)+" ms after the request")
 }
 
 // silence formats a silent time. It returns an empty string for 0, because checkpoints of

@@ -149,40 +149,6 @@ func (n Node) certificateWarning(now time.Time) string {
 	}
 }
 
-// Drain is the output of "node drain".
-type Drain struct {
-	Node     string    `json:"node"`
-	Clusters []Drained `json:"clusters"`
-}
-
-// Drained is a cluster that had guests on a drained node.
-type Drained struct {
-	Name         string `json:"name"`
-	Moved        bool   `json:"moved"`
-	CheckpointID string `json:"checkpoint_id"` // from which it was restarted
-	Problem      string `json:"problem"`       // why it was not moved
-}
-
-// OfDrain converts the coordinator's report.
-func OfDrain(m *api.DrainReport) Drain {
-	return Drain{m.GetNode(), collect(m.GetClusters(), func(c *api.DrainedCluster) Drained {
-		return Drained{Name: c.GetName(), Moved: c.GetProblem() == "", CheckpointID: c.GetCheckpointId(), Problem: c.GetProblem()}
-	}, func(c Drained) string { return c.Name })}
-}
-
-// WriteTable writes one line for each cluster.
-func (d Drain) WriteTable(w io.Writer) error {
-	if len(d.Clusters) == 0 {
-		_, err := fmt.Fprintf(w, "node %s is cordoned, and no cluster has guests there\n", d.Node)
-		return err
-	}
-	rows := render.NewRows("CLUSTER", "MOVED", "CHECKPOINT", "PROBLEM")
-	for _, c := range d.Clusters {
-		rows.Add(c.Name, yesNo(c.Moved), c.CheckpointID, c.Problem)
-	}
-	return rows.Write(w)
-}
-
 func yesNo(b bool) string {
 	if b {
 		return "yes"

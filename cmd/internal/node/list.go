@@ -1,4 +1,4 @@
-package cluster
+package node
 
 import (
 	"context"
@@ -51,7 +51,7 @@ func (o *operator) onNodes(c *cobra.Command, do func(context.Context, *remote.Co
 		return nil
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return o.call(c.Context(), c.Name()+" node "+strings.Join(args, ","), func(conn *remote.Conn) error {
+		return o.Call(c.Context(), c.Name()+" node "+strings.Join(args, ","), func(conn *remote.Conn) error {
 			if err := nodes.checkKnown(c.Context(), conn); err != nil {
 				return err
 			}
@@ -70,7 +70,7 @@ func (l nodeList) checkKnown(ctx context.Context, conn *remote.Conn) error {
 	if err != nil {
 		return err
 	}
-	known := slices.Sorted(slices.Values(each(reply.GetNodes(), (*api.NodeInfo).GetName)))
+	known := slices.Sorted(slices.Values(verb.Each(reply.GetNodes(), (*api.NodeInfo).GetName)))
 	for _, name := range l.names {
 		if _, found := slices.BinarySearch(known, name); !found {
 			return fault.WithHint(fault.New(fault.NotFound, "node %s has never registered, so nothing was done", name),
@@ -105,4 +105,13 @@ func printEach[D render.Document](ctx context.Context, o *operator, l nodeList, 
 		errs = append(errs, o.Print(all))
 	}
 	return errors.Join(errs...)
+}
+
+// completeNodeList completes an argument that names nodes.
+func (o *operator) completeNodeList(c *cobra.Command, args []string, toComplete string) (
+	[]cobra.Completion, cobra.ShellCompDirective,
+) {
+	words, _ := o.CompleteNodes(c, args, toComplete)
+	words = slices.DeleteFunc(words, func(w string) bool { return slices.Contains(args, w) })
+	return words, cobra.ShellCompDirectiveNoFileComp
 }

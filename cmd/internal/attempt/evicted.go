@@ -1,0 +1,24 @@
+package attempt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+)
+
+// errEvicted says that a node of the job leaves, and that the coordinator has saved and stopped the cluster.
+var errEvicted = errors.New("a node of the job leaves")
+
+// isEvicted asks the coordinator about that.
+func (a *attempt) isEvicted(ctx context.Context) bool {
+	a.look(ctx)
+	return a.waitsWith != ""
+}
+
+// evicted returns the result of an attempt whose cluster was saved. The job has to requeue itself.
+func (a *attempt) evicted(ctx context.Context, w *watcher) Result {
+	a.look(ctx)
+	a.Notice("%v, so the guests were saved as %s and stopped", errEvicted, cmp.Or(a.waitsWith, "a checkpoint"))
+	a.saved = true
+	return a.paused(Walltime, w)
+}

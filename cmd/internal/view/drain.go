@@ -1,0 +1,104 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+
+	"fermata/cmd/internal/render"
+	"fermata/protocol/api"
+)
+
+// Drain is the output of "node drain" and "node leave".
+type Drain struct {
+	Node     string    `json:"node"`
+	Clusters []Drained `json:"clusters"`
+	Parts    []Handed  `json:"parts,omitempty"`
+}
+
+// Drained is a cluster that had guests on a drained node.
+type Drained struct {
+	Name         string `json:"name"`
+	Moved        bool   `json:"moved"`
+	CheckpointID string `json:"checkpoint_id"`         // from which it was restarted, or with which it waits
+	Problem      string `json:"problem"`               // why it was neither moved nor saved
+	Waiting      string `json:"waiting,omitempty"`     // why it has not been restarted yet
+	Final        bool   `json:"final"`                 // its guests have not run after that checkpoint
+	NotFinal     string `json:"not_final,omitempty"`   // why they may have
+	NotDurable   bool   `json:"not_durable,omitempty"` // the checkpoint is only in the tiers so far
+}
+
+// Handed is another cluster of whose transient checkpoints a drained node had parts.
+type Handed struct {
+	Name         string `json:"name"`
+	CheckpointID string `json:"checkpoint_id"` // does not need the node
+	Problem      string `json:"problem"`       // why there is no such checkpoint
+}
+
+// OfDrain converts the coordinator's report.
+func OfDrain(m *api.DrainReport) Drain {
+	d := Drain{Node: m.GetNode()}
+	d.Clusters = collect(m.GetClusters(), func(c *api.DrainedCluster) Drained {
+		return Drained{
+			Name: c.GetName(), Moved: c.GetProblem() == "" && c.GetWaiting() == "", CheckpointID: c.GetCheckpointId(),
+			Problem: c.GetProblem(), Waiting: c.GetWaiting(), Final: c.GetFinal(), NotFinal: c.GetNotFinal(),
+			NotDurable: c.GetNotDurable(),
+		}
+	}, func(c Drained) string { return c.Name })
+	for _, c := range m.GetParts() {
+		d.Parts = append(d.Parts, Handed{c.GetName(), c.GetCheckpointId(), c.GetProblem()})
+	}
+	return d
+}
+
+// WriteTable writes one line for each cluster, and then what else the operator has to know.
+func (d Drain) WriteTable(w io.Writer) error {
+	rows := render.NewRows("CLUSTER", "MOVED", "CHECKPOINT", "PROBLEM")
+	var notes render.Fields
+	for _, c := range d.Clusters {
+		moved := yesNo(c.Moved)
+		if c.Waiting != "" {
+			moved = "waiting"
+			notes.Add(c.Name, "waiting: "+c.Waiting)
+		}
+		rows.Add(c.Name, moved, c.CheckpointID, c.Problem)
+		if c.NotDurable {
+			notes.Add(c.Name, "not durable: "+c.CheckpointID+" is only in the tiers until it has drained")
+		}
+		if c.NotFinal != "" {
+			notes.Add(c.Name, "not final, so some work is repeated: "+c.NotFinal)
+		}
+	}
+	for _, c := range d.Parts {
+		notes.Add(c.Name, cmp.Or(c.Problem, "its parts on the node are no longer needed"))
+	}
+	var err error
+	if len(d.Clusters) == 0 {
+		_, err = fmt.Fprintf(w, "node %s is cordoned, and no cluster has guests there\n", d.Node)
+	} else {
+		err = rows.Write(w)
+	}
+	noted := func(c Drained) bool { return c.Waiting != "" || c.NotDurable || c.NotFinal != "" }
+	if err != nil || len(d.Parts) == 0 && !slices.ContainsFunc(d.Clusters, noted) {
+		return err
+	}
+	if _, err := fmt.Fprintln(w); err != nil {
+		return err
+	}
+	return notes.Write(w)
+}
+
+// Returned is the output of "node return".
+type Returned struct {
+	Node   string `json:"node"`
+	Cordon string `json:"cordon"` // that remains
+}
+
+// WriteTable says whether the node takes guests again.
+func (r Returned) WriteTable(w io.Writer) error {
+	var f render.Fields
+	f.Add("node", r.Node)
+	f.Add("cordon", cmp.Or(r.Cordon, "none"))
+	return f.Write(w)
+}
