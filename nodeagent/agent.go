@@ -130,7 +130,7 @@ func (a *Agent) assemble(p parts) {
 		func() int64 { return int64(a.tier.Status().GetUsedBytes()) })
 	a.host = guest.NewHost(guest.Config{
 		Node: a.cfg.Name, StateDir: a.cfg.StateDir, MemoryDir: a.cfg.MemoryDir, MemoryBytes: a.cfg.MemoryBytes,
-		Memory: memory, Journal: p.journal, Log: a.log, Tell: a.tell,
+		Memory: memory, Journal: p.journal, Log: a.log, Tell: a.tell, CPUVendor: probe.Vendor(),
 	})
 	a.wire = &wire.Wire{
 		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},

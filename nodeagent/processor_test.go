@@ -10,6 +10,7 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/vmm/qemu"
 )
 
 // A rollback relies on the check to refuse these guests while the present ones still run.
@@ -37,4 +38,20 @@ func TestCheckGuests_Processors(t *testing.T) {
 		}
 	}
 	b.allRun()
+}
+
+func TestCheckpoint_RecordsTheVendorOnlyUnderKVM(t *testing.T) {
+	b := newRig(t, 2)
+	b.machines[0].accel, b.machines[1].accel = qemu.KVM, qemu.TCG
+	info, err := b.agent.Status(t.Context())
+	if err != nil || info.GetCpuVendor() == "" {
+		t.Fatalf("the node reports the vendor %q, %v", info.GetCpuVendor(), err)
+	}
+	images := b.checkpoint(2).GetGuests()
+	if got := string(images[0].GetMachine()); !strings.Contains(got, `"cpu_vendor":"`+info.GetCpuVendor()+`"`) {
+		t.Errorf("under KVM the machine is %s, want the vendor %s", got, info.GetCpuVendor())
+	}
+	if got := string(images[1].GetMachine()); strings.Contains(got, "cpu_vendor") {
+		t.Errorf("under TCG the machine is %s, want no vendor", got)
+	}
 }

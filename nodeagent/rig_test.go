@@ -45,6 +45,7 @@ type fakeMachine struct {
 	onStop, onContinue, onSave, onFlush func(context.Context) error
 	memoryPath                          string // replaces the path of the memory file unless empty
 	noSnapshots                         bool   // its disks can only be copied
+	accel                               qemu.Accel
 	onSnapshot                          func(vmm.DiskSnapshot) vmm.DiskSnapshot
 
 	noRoom atomic.Bool // the disk is full: the guest's next write stops it
@@ -124,7 +125,7 @@ func (m *fakeMachine) Failure(context.Context) (string, error) { return "its ker
 func (m *fakeMachine) Trackable(context.Context) error { return vmm.ErrUntrackable }
 
 func (m *fakeMachine) Fingerprint(context.Context) (qemu.Fingerprint, error) {
-	return qemu.Fingerprint{}, nil
+	return qemu.Fingerprint{Accel: m.accel}, nil
 }
 
 func (m *fakeMachine) Stop(ctx context.Context) error {

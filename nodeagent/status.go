@@ -29,7 +29,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Name: a.cfg.Name, Address: a.cfg.Advertise, FabricAddress: a.cfg.FabricAdvertise,
 		MemoryBytes: uint64(a.cfg.MemoryBytes), MemoryFreeBytes: uint64(max(a.host.MemoryFree(), 0)),
 		Cpus: uint32(runtime.NumCPU()), QemuVersion: a.keeper.QEMU.Version.String(), Kernel: kernelRelease(),
-		Kvm: canKVM(), Version: a.cfg.Version, Incarnation: a.incarnation,
+		Kvm: canKVM(), CpuVendor: a.host.CPUVendor, Version: a.cfg.Version, Incarnation: a.incarnation,
 		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU, a.processors),
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 		Jobs: a.roster.Attempts(a.cfg.Jobs), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),

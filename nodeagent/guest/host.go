@@ -20,6 +20,7 @@ import (
 // Config configures a Host.
 type Config struct {
 	Node        string       // name of the node
+	CPUVendor   string       // of its processors; empty: unknown
 	StateDir    string       // parent of the guests' runtime directories
 	MemoryDir   string       // parent of the directories with the guests' memory files
 	MemoryBytes int64        // memory for all guests together

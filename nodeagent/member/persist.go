@@ -113,7 +113,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if gi.Files, err = s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); err != nil {
 		return nil, err
 	}
-	if gi.Machine, err = json.Marshal(fingerprint); err != nil {
+	if gi.Machine, err = json.Marshal(fingerprint.SavedOn(s.node.Host.CPUVendor)); err != nil {
 		return nil, fmt.Errorf("encode machine fingerprint: %w", err)
 	}
 	if err := s.storeVolumes(ctx, g, pages.Copied, meter); err != nil {

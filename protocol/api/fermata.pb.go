@@ -772,6 +772,7 @@ type BeginAttemptRequest struct {
 	FreshOnce bool `protobuf:"varint,6,opt,name=fresh_once,json=freshOnce,proto3" json:"fresh_once,omitempty"`
 	// origin names the batch system that has given the job its ID, if a site has several. Empty: unknown.
 	Origin        string `protobuf:"bytes,7,opt,name=origin,proto3" json:"origin,omitempty"`
+	AnyCpuVendor  bool   `protobuf:"varint,60,opt,name=any_cpu_vendor,json=anyCpuVendor,proto3" json:"any_cpu_vendor,omitempty"` // as in RestartRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,6 +854,13 @@ func (x *BeginAttemptRequest) GetOrigin() string {
 		return x.Origin
 	}
 	return ""
+}
+
+func (x *BeginAttemptRequest) GetAnyCpuVendor() bool {
+	if x != nil {
+		return x.AnyCpuVendor
+	}
+	return false
 }
 
 type EndAttemptRequest struct {
@@ -2700,18 +2708,21 @@ func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
 }
 
 type RestartRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`                                                                       // CLUSTER@EPOCH, EPOCH, or "latest" (default)
-	On            map[string]string      `protobuf:"bytes,3,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // guest -> node, overrides the placement
-	Nodes         []string               `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`                                                                     // nodes on which guests may be placed; empty: all
-	DryRun        bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                                                    // only check and plan
-	Rollback      bool                   `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`                                                              // allow a running cluster, and end its guests first
-	StepClock     bool                   `protobuf:"varint,7,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`                                           // set the guests' clocks before they receive any frame
-	Disks         DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
-	ReadData      bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`    // the nodes read all data during their check, which also fills their page caches
-	RequestId     string                 `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // see StartClusterRequest; a dry run ignores it
-	Memory        MemoryLoading          `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Cluster   string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	From      string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`                                                                       // CLUSTER@EPOCH, EPOCH, or "latest" (default)
+	On        map[string]string      `protobuf:"bytes,3,rep,name=on,proto3" json:"on,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // guest -> node, overrides the placement
+	Nodes     []string               `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`                                                                     // nodes on which guests may be placed; empty: all
+	DryRun    bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                                                    // only check and plan
+	Rollback  bool                   `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`                                                              // allow a running cluster, and end its guests first
+	StepClock bool                   `protobuf:"varint,7,opt,name=step_clock,json=stepClock,proto3" json:"step_clock,omitempty"`                                           // set the guests' clocks before they receive any frame
+	Disks     DiskLoading            `protobuf:"varint,8,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	ReadData  bool                   `protobuf:"varint,9,opt,name=read_data,json=readData,proto3" json:"read_data,omitempty"`    // the nodes read all data during their check, which also fills their page caches
+	RequestId string                 `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // see StartClusterRequest; a dry run ignores it
+	Memory    MemoryLoading          `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
+	// any_cpu_vendor lets guests that were saved under KVM run on processors of another vendor, if those of
+	// their own cannot take them. Otherwise the restart is refused.
+	AnyCpuVendor  bool `protobuf:"varint,60,opt,name=any_cpu_vendor,json=anyCpuVendor,proto3" json:"any_cpu_vendor,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2823,6 +2834,13 @@ func (x *RestartRequest) GetMemory() MemoryLoading {
 	return MemoryLoading_MEMORY_LOADING_UNSPECIFIED
 }
 
+func (x *RestartRequest) GetAnyCpuVendor() bool {
+	if x != nil {
+		return x.AnyCpuVendor
+	}
+	return false
+}
+
 type BranchRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	CheckpointId string                 `protobuf:"bytes,1,opt,name=checkpoint_id,json=checkpointId,proto3" json:"checkpoint_id,omitempty"` // CLUSTER@EPOCH
@@ -2835,6 +2853,7 @@ type BranchRequest struct {
 	RequestId      string            `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Memory         MemoryLoading     `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
 	SameRandomness bool              `protobuf:"varint,31,opt,name=same_randomness,json=sameRandomness,proto3" json:"same_randomness,omitempty"` // the guests are not told that they are copies
+	AnyCpuVendor   bool              `protobuf:"varint,60,opt,name=any_cpu_vendor,json=anyCpuVendor,proto3" json:"any_cpu_vendor,omitempty"`     // as in RestartRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2928,6 +2947,13 @@ func (x *BranchRequest) GetMemory() MemoryLoading {
 func (x *BranchRequest) GetSameRandomness() bool {
 	if x != nil {
 		return x.SameRandomness
+	}
+	return false
+}
+
+func (x *BranchRequest) GetAnyCpuVendor() bool {
+	if x != nil {
+		return x.AnyCpuVendor
 	}
 	return false
 }
@@ -7284,6 +7310,7 @@ type NodeInfo struct {
 	Tier           *NodeTier         `protobuf:"bytes,27,opt,name=tier,proto3" json:"tier,omitempty"`                                                                                                                        // absent if the node has no tier, and holds nothing of other tiers
 	OldGateways    []string          `protobuf:"bytes,28,rep,name=old_gateways,json=oldGateways,proto3" json:"old_gateways,omitempty"`                                                                                       // CLUSTER/NETWORK of gateways that run another binary than the agent
 	NewestRound    uint64            `protobuf:"varint,40,opt,name=newest_round,json=newestRound,proto3" json:"newest_round,omitempty"`                                                                                      // epoch of the newest round that the node has seen of DescribeRequest.round_of
+	CpuVendor      string            `protobuf:"bytes,60,opt,name=cpu_vendor,json=cpuVendor,proto3" json:"cpu_vendor,omitempty"`                                                                                             // as CPUID names it, such as GenuineIntel; empty: unknown, or the agent is too old
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -7519,6 +7546,13 @@ func (x *NodeInfo) GetNewestRound() uint64 {
 		return x.NewestRound
 	}
 	return 0
+}
+
+func (x *NodeInfo) GetCpuVendor() string {
+	if x != nil {
+		return x.CpuVendor
+	}
+	return ""
 }
 
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
@@ -12897,7 +12931,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03Job\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
-	"\aattempt\x18\x03 \x01(\x04R\aattempt\"\xbd\x01\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\"\xe3\x01\n" +
 	"\x13BeginAttemptRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1b\n" +
 	"\tspec_yaml\x18\x02 \x01(\fR\bspecYaml\x12\x14\n" +
@@ -12906,7 +12940,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05nodes\x18\x05 \x01(\rR\x05nodes\x12\x1d\n" +
 	"\n" +
 	"fresh_once\x18\x06 \x01(\bR\tfreshOnce\x12\x16\n" +
-	"\x06origin\x18\a \x01(\tR\x06origin\"/\n" +
+	"\x06origin\x18\a \x01(\tR\x06origin\x12$\n" +
+	"\x0eany_cpu_vendor\x18< \x01(\bR\fanyCpuVendor\"/\n" +
 	"\x11EndAttemptRequest\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\"+\n" +
 	"\x0fEndAttemptReply\x12\x18\n" +
@@ -13039,7 +13074,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\x15DeleteCheckpointReply\x12\x1f\n" +
 	"\vfreed_bytes\x18\x01 \x01(\x04R\n" +
-	"freedBytes\"\xb1\x03\n" +
+	"freedBytes\"\xd7\x03\n" +
 	"\x0eRestartRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x122\n" +
@@ -13054,10 +13089,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\n" +
 	" \x01(\tR\trequestId\x121\n" +
-	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x1a5\n" +
+	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x12$\n" +
+	"\x0eany_cpu_vendor\x18< \x01(\bR\fanyCpuVendor\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x91\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x03\n" +
 	"\rBranchRequest\x12#\n" +
 	"\rcheckpoint_id\x18\x01 \x01(\tR\fcheckpointId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x121\n" +
@@ -13069,7 +13105,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\a \x01(\tR\trequestId\x121\n" +
 	"\x06memory\x18\x1e \x01(\x0e2\x19.fermata.v1.MemoryLoadingR\x06memory\x12'\n" +
-	"\x0fsame_randomness\x18\x1f \x01(\bR\x0esameRandomness\x1a5\n" +
+	"\x0fsame_randomness\x18\x1f \x01(\bR\x0esameRandomness\x12$\n" +
+	"\x0eany_cpu_vendor\x18< \x01(\bR\fanyCpuVendor\x1a5\n" +
 	"\aOnEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x12\n" +
@@ -13494,7 +13531,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xfb\b\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x9a\t\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
@@ -13526,7 +13563,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fhuge_page_bytes\x18\x1a \x01(\x04R\rhugePageBytes\x12(\n" +
 	"\x04tier\x18\x1b \x01(\v2\x14.fermata.v1.NodeTierR\x04tier\x12!\n" +
 	"\fold_gateways\x18\x1c \x03(\tR\voldGateways\x12!\n" +
-	"\fnewest_round\x18( \x01(\x04R\vnewestRound\x1aA\n" +
+	"\fnewest_round\x18( \x01(\x04R\vnewestRound\x12\x1d\n" +
+	"\n" +
+	"cpu_vendor\x18< \x01(\tR\tcpuVendor\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xa5\x01\n" +

@@ -29,6 +29,9 @@ type Fingerprint struct {
 	CPUMissing string `json:"cpu_missing,omitempty"`
 	CPULacks   string `json:"cpu_lacks,omitempty"`
 
+	// CPUVendor is set by SavedOn. Compatible ignores it: the coordinator compares it, because an operator may insist.
+	CPUVendor string `json:"cpu_vendor,omitempty"`
+
 	VCPUs        int      `json:"vcpus"`
 	Topology     Topology `json:"topology,omitzero"`
 	MemoryBytes  uint64   `json:"memory_bytes"`

@@ -23,6 +23,16 @@ func (c Config) Like(saved Fingerprint) Config {
 	return c.withDevicesOf(saved)
 }
 
+// SavedOn returns d for a checkpoint that is taken on a host with processors of this vendor. Only a guest under KVM
+// depends on it. QEMU shows it the host's vendor for every CPU model (host_cpu_instance_init in
+// target/i386/host-cpu.c), and the property vendor changes the name, but not how instructions such as SYSENTER behave.
+func (d Fingerprint) SavedOn(vendor string) Fingerprint {
+	if d.Accel == KVM {
+		d.CPUVendor = vendor
+	}
+	return d
+}
+
 func (d Fingerprint) gap() cpuid.Gap { return cpuid.Gap{Words: d.CPUMissing, Names: d.CPULacks} }
 
 func (d *Fingerprint) setGap(g cpuid.Gap) { d.CPUMissing, d.CPULacks = g.Words, g.Names }

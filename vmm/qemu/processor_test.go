@@ -72,3 +72,9 @@ func TestPreview_RefusesAFlagThatTheHostLacks(t *testing.T) {
 		t.Errorf("error %v, want one that names only avx512f", err)
 	}
 }
+
+// A node that refused here would undo a restart on which the operator has insisted.
+func TestCompatible_LeavesTheVendorToTheCoordinator(t *testing.T) {
+	d := qemu.Fingerprint{QEMU: "7.2.22", Accel: qemu.KVM}
+	must(t, d.SavedOn("GenuineIntel").Compatible(d.SavedOn("AuthenticAMD")))
+}

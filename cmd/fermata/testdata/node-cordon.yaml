@@ -7,6 +7,7 @@ fabric_address: 10.0.0.1:7002
 memory_bytes: 17179869184
 memory_free_bytes: 12884901888
 cpus: 4
+cpu_vendor: GenuineIntel
 qemu_version: 7.2.22
 kernel: 6.18.0
 kvm: false

@@ -8,6 +8,7 @@ nodes:
     memory_bytes: 17179869184
     memory_free_bytes: 12884901888
     cpus: 4
+    cpu_vendor: GenuineIntel
     qemu_version: 7.2.22
     kernel: 6.18.0
     kvm: false
@@ -40,6 +41,7 @@ nodes:
     memory_bytes: 17179869184
     memory_free_bytes: 0
     cpus: 8
+    cpu_vendor: ""
     qemu_version: 10.0.2
     kernel: 6.1.0
     kvm: true

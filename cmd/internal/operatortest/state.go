@@ -105,7 +105,7 @@ func Nodes() []*api.NodeInfo {
 		{
 			Name: "node1", Address: "10.0.0.1:7001", FabricAddress: "10.0.0.1:7002", MemoryBytes: 16 << 30, MemoryFreeBytes: 12 << 30, Cpus: 4,
 			QemuVersion: "7.2.22", Kernel: "6.18.0", Version: "v1.0.0", Incarnation: "c3", LastSeenUnixNs: begun + 5_000_000_000, Alive: true,
-			CertificateNotAfterUnixNs: begun + 100*365*24*int64(time.Hour),
+			CertificateNotAfterUnixNs: begun + 100*365*24*int64(time.Hour), CpuVendor: "GenuineIntel",
 			Guests: []*api.GuestStatus{
 				{Name: "a", Cluster: "demo", Node: "node1", State: api.GuestState_GUEST_STATE_RUNNING, MemoryBytes: 512 << 20, Vcpus: 1, Pid: 4242},
 			},

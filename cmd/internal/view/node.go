@@ -29,6 +29,7 @@ type Node struct {
 	MemoryBytes     uint64   `json:"memory_bytes"`
 	MemoryFreeBytes uint64   `json:"memory_free_bytes"`
 	CPUs            uint32   `json:"cpus"`
+	CPUVendor       string   `json:"cpu_vendor"` // empty if the agent does not report it
 	QEMUVersion     string   `json:"qemu_version"`
 	Kernel          string   `json:"kernel"`
 	KVM             bool     `json:"kvm"`
@@ -58,7 +59,7 @@ func OfNode(m *api.NodeInfo) Node {
 		Alive: m.GetAlive(), LastSeen: instant(m.GetLastSeenUnixNs()),
 		Address: m.GetAddress(), FabricAddress: m.GetFabricAddress(),
 		MemoryBytes: m.GetMemoryBytes(), MemoryFreeBytes: m.GetMemoryFreeBytes(), CPUs: m.GetCpus(),
-		QEMUVersion: m.GetQemuVersion(), Kernel: m.GetKernel(), KVM: m.GetKvm(),
+		QEMUVersion: m.GetQemuVersion(), Kernel: m.GetKernel(), KVM: m.GetKvm(), CPUVendor: m.GetCpuVendor(),
 		Version: m.GetVersion(), Incarnation: m.GetIncarnation(), OldGateways: m.GetOldGateways(),
 		Bridges: append([]string{}, m.GetBridges()...), Repository: m.GetRepositoryProblem(),
 		Cordon: m.GetCordon(), Guests: ofGuests(m.GetGuests()), Tier: ofNodeTier(m.GetTier()),
@@ -99,6 +100,7 @@ func (n Node) WriteTable(w io.Writer) error {
 	f.Add("memory", render.Bytes(n.MemoryFreeBytes)+" free of "+render.Bytes(n.MemoryBytes))
 	n.Tier.add(&f)
 	f.Add("cpus", n.CPUs)
+	f.Add("cpu vendor", n.CPUVendor)
 	f.Add("kvm", yesNo(n.KVM))
 	f.Add("qemu", n.QEMUVersion)
 	f.Add("kernel", n.Kernel)

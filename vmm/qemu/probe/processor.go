@@ -190,15 +190,24 @@ func (i Info) Confirm(ctx context.Context, p Processor) (Processor, error) {
 
 // PhysBits returns the width of this host's physical addresses, or 0 if it is unknown.
 func PhysBits() (bits int) {
+	_, _ = fmt.Sscanf(cpuInfo("address sizes"), "%d bits physical", &bits) // otherwise it stays 0
+	return bits
+}
+
+// Vendor returns the vendor of this host's processors, such as GenuineIntel, or "" if it is unknown.
+func Vendor() string { return cpuInfo("vendor_id") }
+
+// cpuInfo returns a property of the first processor in /proc/cpuinfo, or "".
+func cpuInfo(key string) string {
 	f, err := os.Open("/proc/cpuinfo")
 	if err != nil {
-		return 0
+		return ""
 	}
 	defer func() { _ = f.Close() }() // only read
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		if _, err := fmt.Sscanf(lines.Text(), "address sizes : %d bits physical", &bits); err == nil {
-			return bits
+		if name, value, _ := strings.Cut(lines.Text(), ":"); strings.TrimSpace(name) == key {
+			return strings.TrimSpace(value)
 		}
 	}
-	return 0
+	return ""
 }

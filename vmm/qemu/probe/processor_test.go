@@ -74,3 +74,9 @@ func TestKVM_AMachineGetsWhatItReports(t *testing.T) {
 		t.Errorf("a machine lacks %v, but the model was said to lack %v", got, p.Models[0].Lacks)
 	}
 }
+
+func TestHost_HasAVendorAndAnAddressWidth(t *testing.T) {
+	if vendor, bits := probe.Vendor(), probe.PhysBits(); vendor == "" || len(vendor) > 12 || bits < 36 {
+		t.Errorf("vendor %q with %d bits, want a name of CPUID and at least 36", vendor, bits)
+	}
+}
