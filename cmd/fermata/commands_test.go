@@ -232,6 +232,9 @@ func TestRequests_CarryTheFlags(t *testing.T) {
 		{"restart demo", &api.RestartRequest{Cluster: "demo", From: "latest"}},
 		{"restart demo --from 3 --on n3,n4 --on a=n3 --on n5 --dry-run",
 			&api.RestartRequest{Cluster: "demo", From: "3", On: map[string]string{"a": "n3"}, Nodes: []string{"n3", "n4", "n5"}, DryRun: true}},
+		{"restart demo --any-cpu-vendor", &api.RestartRequest{Cluster: "demo", From: "latest", AnyCpuVendor: true}},
+		{"branch demo@1 --as b --any-cpu-vendor",
+			&api.BranchRequest{CheckpointId: "demo@1", Name: "b", AnyCpuVendor: true}},
 		{"rollback demo --from demo@2", &api.RestartRequest{Cluster: "demo", From: "demo@2", Rollback: true}},
 		{"cluster console demo a --follow --offset 7", &api.ConsoleRequest{Cluster: "demo", Guest: "a", Offset: 7, Follow: true}},
 	} {

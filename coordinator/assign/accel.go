@@ -58,16 +58,26 @@ type drawback struct {
 	text   string // follows "which"
 }
 
+// and returns both drawbacks as one.
+func (d drawback) and(other drawback) drawback {
+	if d.weight == 0 || other.weight == 0 {
+		return drawback{d.weight + other.weight, cmp.Or(other.text, d.text)}
+	}
+	return drawback{d.weight + other.weight, d.text + " and " + other.text}
+}
+
 // Weights of drawbacks. Each missing feature weighs 1.
 const (
 	unknownFeatures = 1 << 10
+	unknownVendor   = 1 << 12
 	noRepository    = 1 << 15 // may pass, whereas a guest that boots without KVM stays without it
+	otherVendor     = 1 << 18
 	noKVM           = 1 << 20
 )
 
 // drawbacks returns the nodes that suit a guest less than the best of them does. tiered says that its cluster takes
-// transient checkpoints.
-func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool) map[string]drawback {
+// transient checkpoints. vendor is the one on which it was saved, if it needs that.
+func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool, vendor string) map[string]drawback {
 	all, unlisted, anyListed := map[string]drawback{}, []string(nil), false
 	for _, n := range nodes {
 		p := n.Processor(accelOn(g, n))
@@ -96,12 +106,9 @@ func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool) map[string]draw
 		if anyListed && slices.Contains(unlisted, name) {
 			all[name] = drawback{unknownFeatures, "has another kind of processor"}
 		}
-		if d := all[name]; n.GetRepositoryProblem() != "" {
-			text := "cannot use the repository"
-			if d.weight > 0 {
-				text = d.text + " and " + text
-			}
-			all[name] = drawback{d.weight + noRepository, text}
+		all[name] = all[name].and(vendorDrawback(vendor, n))
+		if n.GetRepositoryProblem() != "" {
+			all[name] = all[name].and(drawback{noRepository, "cannot use the repository"})
 		}
 		least = min(least, all[name].weight)
 	}
@@ -114,15 +121,16 @@ func drawbacks(g spec.Guest, nodes []*api.NodeInfo, tiered bool) map[string]draw
 }
 
 // secondChoices returns the drawbacks of nodes for each guest that is not bound to one.
-func secondChoices(s *spec.Spec, nodes []*api.NodeInfo, on map[string]string) map[string]map[string]drawback {
-	byKind, byGuest := map[[2]string]map[string]drawback{}, map[string]map[string]drawback{}
+func secondChoices(s *spec.Spec, nodes []*api.NodeInfo, w Wishes) map[string]map[string]drawback {
+	byKind, byGuest := map[[3]string]map[string]drawback{}, map[string]map[string]drawback{}
 	for _, g := range s.Guests {
-		if cmp.Or(on[g.Name], g.Node) != "" {
+		if cmp.Or(w.On[g.Name], g.Node) != "" {
 			continue
 		}
-		kind := [2]string{g.Accel, g.CPU}
+		vendor := w.Vendors.Saved[g.Name]
+		kind := [3]string{g.Accel, g.CPU, vendor}
 		if byKind[kind] == nil {
-			byKind[kind] = drawbacks(g, nodes, s.Policies.Checkpoint.Transient != spec.Never)
+			byKind[kind] = drawbacks(g, nodes, s.Policies.Checkpoint.Transient != spec.Never, vendor)
 		}
 		if len(byKind[kind]) > 0 {
 			byGuest[g.Name] = byKind[kind]

@@ -24,6 +24,8 @@ type Wishes struct {
 
 	Without []string // nodes that get no guests, whatever else is wished
 	Refused Refusals // what nodes have refused; see Guests
+
+	Vendors Vendors // of the processors on which the guests were saved
 }
 
 // AsPinned returns the wish that pinned guests stay where they are. An operator may have placed them on
@@ -48,8 +50,8 @@ type Layout struct {
 // Guests decides on which nodes the guests of a specification run, after the present guests of their
 // cluster have ended. It gives a node what that has refused only if it finds no other way.
 //
-// On error: class no-space names each guest that fits on no node, and class unavailable a
-// requested node that does not answer or is cordoned.
+// On error: class no-space names each guest that fits on no node, class mismatch those that no node suits,
+// and class unavailable a requested node that does not answer or is cordoned.
 func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) {
 	var infos []*api.NodeInfo
 	var nodes []placement.Node
@@ -78,6 +80,9 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, fault.New(fault.Unavailable, "place guests of cluster %s: all nodes of %s are silent or cordoned", s.Name, w.Job.Text())
 	}
 	cannot, err := unfit(s, infos, w.On)
+	if err == nil {
+		err = w.Vendors.exclude(s, infos, w.On, cannot)
+	}
 	if err != nil {
 		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
 	}
@@ -95,13 +100,13 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		return l, err
 	}
 	r := placement.Restrictions{On: w.On, Nodes: w.Nodes, AntiAffinity: s.AntiAffinity}
-	avoid := secondChoices(s, infos, w.On)
+	avoid := secondChoices(s, infos, w)
 	plan, err := puzzle{spec: s, infos: infos, nodes: nodes, restrictions: r}.solve(guests, w.Refused, avoid)
 	if err != nil && len(cordoned) > 0 {
 		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
 	}
 	if err != nil {
-		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, err)
+		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, w.Vendors.explain(err, s, infos))
 	}
 	l = Layout{Where: make(map[string]string, len(plan)), Notes: placement.Notes(plan, nodes, guests, s.Policy, r)}
 	why := "better nodes have no room for all guests"
@@ -114,6 +119,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 			l.Notes = append(l.Notes, fmt.Sprintf("guest %s is on node %s, which %s; %s", a.Guest, a.Node, d.text, why))
 		}
 	}
+	l.Notes = append(l.Notes, w.Vendors.warnings(s, seen, l.Where)...)
 	l.Parts = split(s, seen, l.Where, w.Job)
 	return l, joinOutside(s, seen, l.Parts, w.Refused)
 }

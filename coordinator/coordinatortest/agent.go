@@ -77,6 +77,7 @@ type Agent struct {
 	loginSecret []byte                       // guarded by mu
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 	amend       func(*api.NodeInfo)          // see Amend; guarded by mu
+	vendor      string                       // see SetCPUVendor; guarded by mu
 }
 
 // cluster is the agent's state of one cluster.
@@ -440,6 +441,13 @@ func (a *Agent) Amend(f func(*api.NodeInfo)) {
 	a.amend = f
 }
 
+// SetCPUVendor gives the node KVM, and processors of a vendor.
+func (a *Agent) SetCPUVendor(vendor string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.vendor = vendor
+}
+
 func (a *Agent) info() *api.NodeInfo {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -448,6 +456,7 @@ func (a *Agent) info() *api.NodeInfo {
 		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation), QemuSupport: a.cfg.Support,
+		Kvm: a.vendor != "", CpuVendor: a.vendor,
 	}
 	for _, name := range sortedKeys(a.clusters) {
 		c := a.clusters[name]

@@ -46,9 +46,13 @@ func boot(cluster, name string) []byte {
 }
 
 // machine returns the description of the guest's machine, which is compared before a
-// restart.
-func machine(spec *api.GuestSpec) []byte {
-	b, err := json.Marshal(map[string]any{"machine": spec.GetMachine(), "cpu": spec.GetCpu(), "memory": spec.GetMemoryBytes()})
+// restart, except for the vendor of the node's processors.
+func machine(spec *api.GuestSpec, vendor string) []byte {
+	d := map[string]any{"machine": spec.GetMachine(), "cpu": spec.GetCpu(), "memory": spec.GetMemoryBytes()}
+	if vendor != "" && spec.GetAccel() != "tcg" {
+		d["cpu_vendor"] = vendor
+	}
+	b, err := json.Marshal(d)
 	if err != nil {
 		panic(err) // cannot fail for strings and a number
 	}
@@ -231,12 +235,14 @@ func (g *guest) readBases(ctx context.Context, reader *repository.Reader) (err e
 
 // compatible returns an error if the image belongs to another machine.
 func compatible(spec *api.GuestSpec, image *api.GuestImage) error {
-	var was, is any
-	if err := errors.Join(json.Unmarshal(image.GetMachine(), &was), json.Unmarshal(machine(spec), &is)); err != nil {
+	var was, is map[string]any
+	here := machine(spec, "")
+	if err := errors.Join(json.Unmarshal(image.GetMachine(), &was), json.Unmarshal(here, &is)); err != nil {
 		return fault.Wrap(fault.Invalid, err, "machine of guest %s", spec.GetName())
 	}
+	delete(was, "cpu_vendor")
 	if image.GetGuest() != spec.GetName() || !jsonEqual(was, is) {
-		return fault.New(fault.Mismatch, "guest %s: machine was %s, is %s", spec.GetName(), image.GetMachine(), machine(spec))
+		return fault.New(fault.Mismatch, "guest %s: machine was %s, is %s", spec.GetName(), image.GetMachine(), here)
 	}
 	return nil
 }

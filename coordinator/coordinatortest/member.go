@@ -154,7 +154,7 @@ func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 		return nil, err
 	}
 	for _, g := range m.saved {
-		written, err := g.write(ctx, w)
+		written, err := g.write(ctx, w, m.agent.vendor)
 		if err != nil {
 			return nil, err
 		}
@@ -168,7 +168,7 @@ func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 	return proto.Marshal(image)
 }
 
-func (g savedGuest) write(ctx context.Context, w *repository.Writer) (*api.GuestImage, error) {
+func (g savedGuest) write(ctx context.Context, w *repository.Writer, vendor string) (*api.GuestImage, error) {
 	type part struct {
 		kind, name string
 		data       []byte
@@ -182,7 +182,7 @@ func (g savedGuest) write(ctx context.Context, w *repository.Writer) (*api.Guest
 	for _, disk := range sortedKeys(g.bases) {
 		parts = append(parts, part{"disk-base", disk, g.bases[disk], 0})
 	}
-	image := &api.GuestImage{Guest: name, Machine: machine(g.spec)}
+	image := &api.GuestImage{Guest: name, Machine: machine(g.spec, vendor)}
 	for _, p := range parts {
 		ref, err := w.PutBytes(ctx, p.data)
 		if err != nil {

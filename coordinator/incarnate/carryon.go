@@ -80,7 +80,7 @@ func (r *Raise) Resume(op store.Operation, in Intent) {
 		r.phase = Touched
 	}
 	r.lazy = r.MayBeLazy()
-	r.Automatic, r.FallsBack = op.By == history.Automatic, in.FallsBack
+	r.Automatic, r.FallsBack, r.AnyVendor = op.By == history.Automatic, in.FallsBack, in.AnyVendor
 }
 
 // CarryOn completes the attempt of another leader, if the nodes have created every guest. Otherwise it returns false,

@@ -23,3 +23,17 @@ func TestResume_KeepsTheFallBackOfARecovery(t *testing.T) {
 		t.Errorf("the successor does not fall back: %s, %v", stored, err)
 	}
 }
+
+// Earlier releases refuse a stored request with a field that they do not know, and then end the guests.
+func TestIntent_KeepsTheVendorFlagOutOfTheRequest(t *testing.T) {
+	for _, req := range []Request{&api.RestartRequest{AnyCpuVendor: true}, &api.BranchRequest{AnyCpuVendor: true}} {
+		stored, err := (&Leader{}).Raise(Order{Request: req, AnyVendor: true}).intent(Plan{}, Touched)
+		if err != nil {
+			t.Fatal(err)
+		}
+		in, err := IntentOf(store.Operation{Phase: stored}, req)
+		if err != nil || string(in.Request) != "{}" || !in.AnyVendor {
+			t.Errorf("intent %s, %v; want the flag beside an empty request", stored, err)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/spec"
@@ -33,6 +34,7 @@ type Intent struct {
 	Branch     bool            `json:"branch,omitempty"`     // Plan.From belongs to another cluster
 	Oldest     uint64          `json:"oldest,omitempty"`
 	FallsBack  bool            `json:"falls_back,omitempty"`
+	AnyVendor  bool            `json:"any_cpu_vendor,omitempty"`
 	Request    json.RawMessage `json:"request"` // as protobuf JSON
 	Before     *Former         `json:"before,omitempty"`
 	Touched    bool            `json:"touched"` // the phase is Touched, and otherwise Recorded
@@ -151,9 +153,14 @@ func (r *Raise) advance(ctx context.Context, plan Plan, to Phase) error {
 }
 
 func (r *Raise) intent(plan Plan, phase Phase) ([]byte, error) {
-	// The ID of the operation contains that of the request, and a successor of an earlier version would refuse the field.
+	// A successor of an earlier version would refuse these fields. The ID of the operation contains the first, and the
+	// intent has the second.
 	stored := proto.Clone(r.Request).ProtoReflect()
-	stored.Clear(stored.Descriptor().Fields().ByName("request_id"))
+	for _, name := range []protoreflect.Name{"request_id", "any_cpu_vendor"} {
+		if field := stored.Descriptor().Fields().ByName(name); field != nil {
+			stored.Clear(field)
+		}
+	}
 	request, err := protojson.Marshal(stored.Interface())
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the request")
@@ -161,6 +168,7 @@ func (r *Raise) intent(plan Plan, phase Phase) ([]byte, error) {
 	intent, err := json.Marshal(Intent{
 		Epoch: r.incarnation.Epoch, Checkpoint: plan.From.Epoch, Oldest: plan.Oldest, Request: request,
 		Branch: r.branches(plan), Before: r.before, Touched: phase == Touched, FallsBack: r.FallsBack,
+		AnyVendor: r.AnyVendor,
 	})
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "encode the intent")

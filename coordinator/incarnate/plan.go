@@ -54,6 +54,7 @@ type Order struct {
 	ReadData  bool              // the check reads all data, even if no guests are replaced
 	Memory    api.MemoryLoading // for the nodes; see deploy.Incarnation
 	Copies    bool              // the guests learn that they are copies, and draw new random numbers
+	AnyVendor bool              // see any_cpu_vendor in api.RestartRequest
 	Automatic bool              // it is a recovery, which no operator has asked for
 	FallsBack bool              // the next recovery may pass over its checkpoint; see tier.Ledger.Recovered
 	Progress  func(*api.Event)

@@ -125,7 +125,7 @@ func (j *Jobs) bringUp(ctx context.Context, c store.Cluster, a applicant, p oper
 			p(&api.Event{Step: api.StepJob, Text: "the coordinator does not know whether the checkpoints of cluster " +
 				c.Name + " are older than this job, so the job continues from them"})
 		}
-		return j.resume(ctx, c, a.spec, p)
+		return j.resume(ctx, c, a, p)
 	case !c.Checkpoints.Last.IsZero():
 		gone := fault.New(fault.NotFound, "the checkpoints of cluster %s are gone from the repository; the newest was "+
 			"taken at %s", c.Name, c.Checkpoints.Last.UTC().Format(time.RFC3339))
@@ -134,8 +134,9 @@ func (j *Jobs) bringUp(ctx context.Context, c store.Cluster, a applicant, p oper
 	return j.boot(ctx, c, a.spec, newest, p)
 }
 
-// resume restarts a cluster from its newest checkpoint, with the policies of s.
-func (j *Jobs) resume(ctx context.Context, c store.Cluster, s *spec.Spec, p operation.Progress) (*api.Event, error) {
+// resume restarts a cluster from its newest checkpoint, with the policies of a.
+func (j *Jobs) resume(ctx context.Context, c store.Cluster, a applicant, p operation.Progress) (*api.Event, error) {
+	s := a.spec
 	err := j.update(ctx, c.Name, func(now *store.Cluster) error {
 		was, err := spec.Stored(now.Name, now.Spec)
 		if err != nil {
@@ -153,7 +154,7 @@ func (j *Jobs) resume(ctx context.Context, c store.Cluster, s *spec.Spec, p oper
 	if err != nil {
 		return nil, err
 	}
-	return j.Operations.Resume(ctx, c.Name, c.Job.Oldest, p)
+	return j.Operations.ResumeAttempt(ctx, c.Name, c.Job.Oldest, a.req, p)
 }
 
 // boot gives up the checkpoints of a cluster, of which newest is the last, and starts it with the specification s.

@@ -238,7 +238,7 @@ func (a *arrival) restartBefore(ctx context.Context, holds func(store.Cluster) b
 	}
 	o.begun, o.search.newest, o.search.oldest = a.begun, a.source.From.Epoch, a.search.oldest
 	o.search.skipped, o.search.ofThisRun = slices.Clone(a.search.skipped), a.up.Automatic
-	o.up.FallsBack = a.up.FallsBack
+	o.up.FallsBack, o.up.AnyVendor = a.up.FallsBack, a.up.AnyVendor
 	result, err := a.do(ctx, store.Restart, a.cluster, "", &conditional{restart: o, holds: holds, on: a.source.Where})
 	if err != nil {
 		return nil, err

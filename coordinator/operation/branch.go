@@ -57,7 +57,7 @@ func (r *Runner) branching(req *api.BranchRequest, p Progress) (*branch, error) 
 	}
 	up := r.leader.Raise(incarnate.Order{
 		Kind: store.Restart, Into: name, Request: req, StepClock: req.GetStepClock(), Progress: p, Memory: memory,
-		Copies: !req.GetSameRandomness(),
+		Copies: !req.GetSameRandomness(), AnyVendor: req.GetAnyCpuVendor(),
 	})
 	return &branch{restart: &restart{
 		Runner: r, cluster: name, up: up, begun: time.Now(), search: search{up: up, cluster: of, named: epoch},

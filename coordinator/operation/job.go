@@ -37,7 +37,15 @@ func (r *Runner) checkProviso(ctx context.Context, cluster string) error {
 // Resume is a rollback to the newest intact checkpoint of the cluster's present run. It uses none that is older than
 // oldest.
 func (r *Runner) Resume(ctx context.Context, cluster string, oldest uint64, p Progress) (*api.Event, error) {
-	o, err := r.restarting(&api.RestartRequest{Cluster: cluster, Rollback: true}, p)
+	return r.ResumeAttempt(ctx, cluster, oldest, nil, p)
+}
+
+// ResumeAttempt is Resume with the wishes of a job, which may be nil.
+func (r *Runner) ResumeAttempt(
+	ctx context.Context, cluster string, oldest uint64, wishes *api.BeginAttemptRequest, p Progress,
+) (*api.Event, error) {
+	req := &api.RestartRequest{Cluster: cluster, Rollback: true, AnyCpuVendor: wishes.GetAnyCpuVendor()}
+	o, err := r.restarting(req, p)
 	if err != nil {
 		return nil, err
 	}

@@ -97,7 +97,7 @@ func (r *Runner) restarting(req *api.RestartRequest, p Progress) (*restart, erro
 	}
 	up := r.leader.Raise(incarnate.Order{
 		Kind: store.Restart, Into: req.GetCluster(), Request: req, StepClock: req.GetStepClock(), Memory: memory,
-		ReadData: req.GetReadData() || req.GetDryRun(), Progress: p,
+		ReadData: req.GetReadData() || req.GetDryRun(), Progress: p, AnyVendor: req.GetAnyCpuVendor(),
 	})
 	return &restart{
 		Runner: r, req: req, cluster: req.GetCluster(), up: up, begun: time.Now(),

@@ -80,7 +80,8 @@ func (r *restart) planFor(
 	}
 	assign.FollowImages(s, images)
 	plan := incarnate.Plan{Spec: canonical, From: from, Oldest: r.search.oldest}
-	if plan.Layout, err = r.place(s, job, without); err != nil {
+	vendors := assign.Vendors{Saved: assign.SavedVendors(images), Any: r.up.AnyVendor}
+	if plan.Layout, err = r.place(s, assign.Wishes{Job: job, Without: without, Vendors: vendors}); err != nil {
 		return nil, err
 	}
 	for i := range plan.Parts {
@@ -100,11 +101,12 @@ func (r *restart) planFor(
 }
 
 // place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
-// QEMUs. It does so even if a node has refused them, and then fails.
-func (r *restart) place(s *spec.Spec, job *api.Job, without []string) (assign.Layout, error) {
-	wishes := assign.Wishes{On: r.req.GetOn(), Nodes: r.req.GetNodes(), Job: job, Without: without, Refused: r.refused}
+// QEMUs. It does so even if a node has refused them, and then fails. limits hold in either case.
+func (r *restart) place(s *spec.Spec, limits assign.Wishes) (assign.Layout, error) {
+	wishes, here := limits, limits
+	wishes.On, wishes.Nodes, wishes.Refused = r.req.GetOn(), r.req.GetNodes(), r.refused
 	if r.stays && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
-		here := assign.Wishes{On: map[string]string{}, Job: job, Without: without}
+		here.On = map[string]string{}
 		for _, v := range r.up.Seen {
 			for _, g := range (inventory.Nodes{v}).Guests(r.cluster) {
 				if (g.GetState() == api.GuestState_GUEST_STATE_RUNNING || g.GetHeld()) && v.Place().LoadsLazily {

@@ -39,6 +39,10 @@ does what --at-walltime says:
   ignore   let the guests run until the job is killed
 On SIGTERM it takes a checkpoint, too, and leaves.
 
+Under KVM, an attempt fails if its nodes have processors of another vendor than
+those of the checkpoint, which is kept. So ask the batch system for one kind of
+node. --any-cpu-vendor insists, at the risk of crashes and wrong results.
+
 ` + scriptText
 
 const notAdmitted = "the prolog has not run or has failed; ask the administrator to run fermata slurm doctor on this node"
@@ -79,6 +83,7 @@ func (r *runner) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&r.request.Every, "interval", "", "`TIME` between checkpoints, auto or never")
 	f.BoolVar(&r.request.Fresh, "fresh", false, "discard the checkpoints, and boot the guests")
+	f.BoolVar(&r.request.AnyCpuVendor, "any-cpu-vendor", false, "accept processors of another vendor")
 	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do when time is up")
 	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
 	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")

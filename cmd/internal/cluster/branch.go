@@ -40,7 +40,8 @@ memory until they write to it. Guests with a vmgenid device learn that they are
 copies, and Linux then draws new random numbers. Remove a branch with "fermata
 down".
 
-For --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
+For --on, --step-clock, --any-cpu-vendor, --lazy and --eager, see "fermata
+restart --help".`,
 		Example: `  fermata branch sim@7 --as trial
   fermata branch sim@7 --as trial --count 8 --on node[3-4]`,
 		Args:              verb.Names("CHECKPOINT"),
@@ -62,7 +63,7 @@ For --on, --step-clock, --lazy and --eager, see "fermata restart --help".`,
 		return o.Call(c.Context(), "branch "+args[0], func(conn *remote.Conn) error {
 			return o.branch(c.Context(), conn, names, &api.BranchRequest{
 				CheckpointId: args[0], On: w.guests, Nodes: w.nodes, StepClock: flags.stepClock, Disks: w.disks,
-				Memory: w.memory, SameRandomness: sameRandomness,
+				Memory: w.memory, SameRandomness: sameRandomness, AnyCpuVendor: flags.anyVendor,
 			})
 		})
 	}

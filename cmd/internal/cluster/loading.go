@@ -39,10 +39,19 @@ command returns when all of it has arrived and is verified. With --lazy, it
 returns as soon as the guests run, and disks are lazy, too. With --eager, all is
 loaded first, into new QEMU processes.`
 
+const vendorHelp = `A guest that was saved under KVM needs processors of the same vendor, such as
+GenuineIntel or AuthenticAMD; "fermata node show" names that of a node. With
+--any-cpu-vendor, it may run on others if those cannot take it, and may then
+crash or compute wrong results. It still needs all its CPU features. Its next
+checkpoint records the new vendor, so take one soon: automatic recovery keeps
+to the vendor of its checkpoint. Nothing is compared for checkpoints that record
+no vendor, or for nodes whose agent is too old to report one.`
+
 // restoreFlags are the flags of all commands that restore guests from a checkpoint.
 type restoreFlags struct {
 	on          []string
 	stepClock   bool
+	anyVendor   bool
 	lazy, eager bool
 	disks       loadingFlags
 }
@@ -57,6 +66,7 @@ type restoreWishes struct {
 func (f *restoreFlags) add(c *cobra.Command, o *operator) {
 	c.Flags().StringArrayVar(&f.on, "on", nil, "place guests: `GUEST=NODE`[,…] or NODE[,…]")
 	c.Flags().BoolVar(&f.stepClock, "step-clock", false, "set the guests' clocks to the current time")
+	c.Flags().BoolVar(&f.anyVendor, "any-cpu-vendor", false, "accept processors of another vendor")
 	c.Flags().BoolVar(&f.lazy, "lazy", false, "load memory and disks while the guests run")
 	c.Flags().BoolVar(&f.eager, "eager", false, "load memory and disks before the guests run")
 	f.disks.add(c)

@@ -36,7 +36,7 @@ correct the clock in the guest. Monotonic clocks continue without a jump. There
 is one exception under TCG: after a rollback in place, the TSC of a vCPU jumps
 if that vCPU comes online or starts nested guests.
 
-` + memoryHelp + "\n\n" + loadingHelp,
+` + vendorHelp + "\n\n" + memoryHelp + "\n\n" + loadingHelp,
 		Example: `  fermata restart demo
   fermata restart demo --from demo@7 --dry-run
   fermata restart demo --on a=node3,b=node4
@@ -81,7 +81,7 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 		}
 		req := &api.RestartRequest{
 			Cluster: args[0], From: from, On: w.guests, Nodes: w.nodes, DryRun: dryRun, Rollback: rollback, StepClock: flags.stepClock,
-			Disks: w.disks, Memory: w.memory,
+			Disks: w.disks, Memory: w.memory, AnyCpuVendor: flags.anyVendor,
 		}
 		o.Env.OnInterrupt("the " + cmd.Name() + " is abandoned, and guests that run already keep running")
 		return o.putBack(cmd.Context(), cmd.Name()+" "+args[0], req)
