@@ -25,7 +25,7 @@ const hooked = `  guest_agent: true
 `
 
 // TestHooks_NeverLeaveAGuestFrozen uses the real guest agent. Hooks must be undone after a checkpoint, after
-// their own failure, after the agent's death, and in a guest that was restored.
+// their own failure, after the agent's death, in a guest that was restored, and with final checkpoints.
 func TestHooks_NeverLeaveAGuestFrozen(t *testing.T) {
 	r := newRig(t, 1)
 	r.app.Count = 1
@@ -89,4 +89,14 @@ func TestHooks_NeverLeaveAGuestFrozen(t *testing.T) {
 		t.Errorf("the clock of a frozen guest was not set: %q", restart.NotStepped)
 	}
 	thawed(1) // on a new console
+
+	r.refused(fault.Aborted, []string{"hook before", "not final"}, "checkpoint", r.cluster, "--then", "stop")
+	thawed(2)
+	r.arm("n1", string(failpoint.AgentAfterPersist)+"=error")
+	r.refused(fault.Internal, []string{"not final"}, "checkpoint", r.cluster, "--then", "stop")
+	thawed(3)
+	r.arm("n1", "")
+	r.checkpoint("--then", "stop")
+	r.must(nil, "restart", r.cluster)
+	thawed(1)
 }
