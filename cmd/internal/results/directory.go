@@ -125,11 +125,17 @@ func (h *host) setDirectoryModes() (err error) {
 	return err
 }
 
+func (h *host) toSync() []string {
+	names := slices.AppendSeq(slices.Collect(maps.Values(h.dirs)), maps.Keys(h.filled))
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // sync makes the names in all directories that are in use durable.
 func (h *host) sync(ctx context.Context) error {
 	var all errgroup.Group
 	all.SetLimit(filesAtOnce)
-	for _, name := range h.dirs {
+	for _, name := range h.toSync() {
 		all.Go(func() error {
 			if ctx.Err() != nil {
 				return ctx.Err()

@@ -17,13 +17,16 @@ const (
 	maxEarlier = 10_000
 )
 
-// keepEarlier moves the file aside that a result is about to replace, unless the guest was given that very file. The
-// script may have appended to the name, so the result may lack what the file holds.
+// mustKeep reports whether the file or link that a result is about to replace is worth keeping. The script may have
+// appended to the name, so the result may lack what the file holds, unless the guest was given that very file. Behind a
+// link, that is not known: the script may have removed what was the link here, and not written through it.
+func (h *host) mustKeep(it item, s spot) bool {
+	given := it.isInput() && s.name == it.name
+	return !it.from.cfg.Replace && !given && s.there.Size() > 0 && !h.journal.isCopy(s.name, s.there)
+}
+
+// keepEarlier moves aside what has the spot of a result.
 func (h *host) keepEarlier(it item, s spot) error {
-	if it.from.cfg.Replace || it.isInput() || !s.there.Mode().IsRegular() || s.there.Size() == 0 ||
-		h.journal.isCopy(s.name, s.there) {
-		return nil
-	}
 	for n := 1; n <= maxEarlier; n++ {
 		dir, err := h.directory(it.from, path.Join(h.nthAside(n), earlierDir, path.Dir(s.name)))
 		if _, isTaken := errors.AsType[taken](err); isTaken {

@@ -31,7 +31,6 @@ const (
 // fetcher takes the results of one survey.
 type fetcher struct {
 	*survey
-	host *host
 
 	mu          sync.Mutex
 	single      []item           // files that are fetched by themselves; guarded by mu
@@ -46,7 +45,7 @@ func inodeOf(it item) inode { return inode{it.device, it.inode} }
 // take copies the files and directories of a guest. Its errors are in the outcome of the survey.
 func (c *collector) take(ctx context.Context, s *survey) {
 	s.adopt(ctx, c.outward)
-	f := &fetcher{survey: s, host: c.host, linked: map[inode]string{}}
+	f := &fetcher{survey: s, linked: map[inode]string{}}
 	var small, again []item
 	met := map[inode]bool{}
 	for _, name := range slices.Sorted(maps.Keys(s.items)) {
@@ -54,8 +53,7 @@ func (c *collector) take(ctx context.Context, s *survey) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case it.isLink(), it.mayBeShared() && c.seen[sighting{name, it.version}], it.isOriginal(c.host):
-		case it.untouched() && c.host.isChangedElsewhere(name):
+		case it.isLink(), it.mayBeShared() && c.seen[sighting{name, it.version}], it.isNeedless():
 		case it.isDir():
 			if err := c.host.takeDirectory(it); err != nil {
 				s.outcome.leave(s.Name, name, err)
@@ -266,7 +264,7 @@ func (f *fetcher) link(ctx context.Context, it item) {
 // takeLink makes a symbolic link.
 func (c *collector) takeLink(it item, o *outcome) {
 	h := c.host
-	if it.isOriginal(h) {
+	if it.isNeedless() {
 		return
 	}
 	s, err := h.spotFor(it, func(name string, _ fs.FileInfo) bool {
@@ -274,7 +272,7 @@ func (c *collector) takeLink(it item, o *outcome) {
 		return err == nil && target == it.target
 	})
 	if err == nil && s.same {
-		h.removeSecondName(s.name, s.there)
+		h.adopt(it, s)
 	} else if err == nil {
 		err = h.put(it, s, func(part string) error { return h.root.Symlink(it.target, part) })
 	}

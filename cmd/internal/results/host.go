@@ -25,6 +25,8 @@ type host struct {
 	aside    string
 	baseline Baseline
 	journal  *journal
+	outdated map[string]bool // the copies from another history, as resume has found them
+	filled   map[string]bool // the directories that an earlier call may have left unsynced
 
 	mu     sync.Mutex
 	owners map[string]owner      // by the name of a file; guarded by mu
@@ -35,7 +37,7 @@ type host struct {
 // owner is the result that has asked for a name first.
 type owner struct {
 	guest, name string
-	untouched   bool // only a pattern makes it a result, so it gives way to what another guest has changed
+	untouched   bool // it gives way to what another guest has changed
 }
 
 func ownerOf(it item) owner { return owner{it.from.Name, it.name, it.untouched()} }
@@ -49,10 +51,13 @@ func openHost(cfg Config) (*host, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &host{
+	h := &host{
 		root: root, path: dir, aside: cfg.Aside, baseline: cfg.Baseline, journal: readJournal(cfg.Journal),
 		owners: map[string]owner{}, dirs: map[string]string{".": "."}, modes: map[string]modeChange{},
-	}, nil
+		outdated: map[string]bool{}, filled: map[string]bool{},
+	}
+	h.resume(cfg.History)
+	return h, nil
 }
 
 func (h *host) close() {

@@ -15,21 +15,24 @@ import (
 // edit, and would be fetched again. That is safe, so the journal is not synced, and its errors are ignored.
 //
 // Each line has the mark of a result in its guest and that of its copy, in hexadecimal, and two quoted strings: the
-// name of the copy, and why that is not its own. It is written before the copy gets that name. A line
-// "earlier" has the quoted name to which keepEarlier is about to move a file.
+// name of the copy, and why that is not its own. If the result owns the name, the history and the fields of the owner
+// may follow. The line is written before the copy gets that name. A line "earlier" has the quoted name to which
+// keepEarlier is about to move a file.
 type journal struct {
 	path string
 
 	mu       sync.Mutex
 	file     *os.File         // nil until it is needed; guarded by mu
 	arrivals map[mark]arrival // by the mark of the result; guarded by mu
-	copies   map[mark]bool    // guarded by mu
+	copies   map[mark]arrival // by the mark of the copy; guarded by mu
 	earlier  []string         // guarded by mu
 }
 
 type arrival struct {
 	copy      mark
 	name, why string
+	history   string // empty: by is not known either
+	by        owner
 }
 
 // copyMark leaves out the time of the inode's last change, which a rename sets.
@@ -45,15 +48,18 @@ func resultMark(it item) mark {
 }
 
 func readJournal(path string) *journal {
-	j := &journal{path: path, arrivals: map[mark]arrival{}, copies: map[mark]bool{}}
+	j := &journal{path: path, arrivals: map[mark]arrival{}, copies: map[mark]arrival{}}
 	lines, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(lines)) {
 		var result, copied []byte
 		var a arrival
-		_, err := fmt.Sscanf(line, "%x %x %q %q", &result, &copied, &a.name, &a.why)
-		if err == nil && len(result) == len(mark{}) && len(copied) == len(mark{}) {
-			a.copy = mark(copied)
-			j.arrivals[mark(result)], j.copies[a.copy] = a, true
+		fields, err := fmt.Sscanf(line, "%x %x %q %q %q %q %q %t",
+			&result, &copied, &a.name, &a.why, &a.history, &a.by.guest, &a.by.name, &a.by.untouched)
+		if fields >= 4 && len(result) == len(mark{}) && len(copied) == len(mark{}) {
+			if a.copy = mark(copied); err != nil {
+				a.history = ""
+			}
+			j.note(mark(result), a)
 		} else if _, err := fmt.Sscanf(line, "earlier %q", &a.name); err == nil {
 			j.earlier = append(j.earlier, a.name)
 		}
@@ -61,13 +67,52 @@ func readJournal(path string) *journal {
 	return j
 }
 
+// Copies returns the names in the job's directory to which a journal says that results were copied.
+func Copies(journal string) (names []string) {
+	for _, a := range readJournal(journal).copies {
+		names = append(names, a.name)
+	}
+	return names
+}
+
+// ForgetCopies makes the copies in a journal files of the user. A new Baseline needs that, or its results would replace
+// them without keeping them. So this change is synced.
+func ForgetCopies(journal string) error {
+	j := readJournal(journal)
+	if len(j.copies) == 0 {
+		return nil
+	}
+	f, err := os.OpenFile(journal, os.O_WRONLY|os.O_TRUNC, 0)
+	if err != nil {
+		return err
+	}
+	j.file = f
+	defer j.close()
+	for _, name := range j.earlierFiles() {
+		j.addEarlier(name)
+	}
+	return f.Sync()
+}
+
 // add records that a file is the copy of a result.
 func (j *journal) add(it item, s spot, info fs.FileInfo) {
-	result, a := resultMark(it), arrival{copyMark(s.name, info), s.name, s.why}
+	result, a := resultMark(it), arrival{copy: copyMark(s.name, info), name: s.name, why: s.why}
+	line := fmt.Sprintf("%x %x %q %q", result[:], a.copy[:], a.name, a.why)
+	if s.owned {
+		a.history, a.by = it.from.cfg.History, ownerOf(it)
+		line += fmt.Sprintf(" %q %q %q %t", a.history, a.by.guest, a.by.name, a.by.untouched)
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.arrivals[result], j.copies[a.copy] = a, true
-	j.write(fmt.Sprintf("%x %x %q %q", result[:], a.copy[:], a.name, a.why))
+	j.note(result, a)
+	j.write(line)
+}
+
+// note keeps the owner of a copy that also serves another result. The caller holds mu.
+func (j *journal) note(result mark, a arrival) {
+	if j.arrivals[result] = a; a.history != "" || j.copies[a.copy].history == "" {
+		j.copies[a.copy] = a
+	}
 }
 
 func (j *journal) addEarlier(name string) {
@@ -106,7 +151,8 @@ func (j *journal) isCopy(name string, info fs.FileInfo) bool {
 	copied := copyMark(name, info)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.copies[copied]
+	_, known := j.copies[copied]
+	return known
 }
 
 func (j *journal) close() { _ = j.file.Close() }

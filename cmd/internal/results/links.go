@@ -171,7 +171,7 @@ func relative(from, to string) string {
 }
 
 func (s *survey) keepLink(l link, target string, leaves bool) {
-	if l.target, l.leaves = target, leaves; !l.untouched() || len(s.cfg.Out) > 0 {
+	if l.target, l.leaves = target, leaves; l.isResult() {
 		s.items[l.name] = l.item
 	}
 }

@@ -21,10 +21,11 @@ type Report struct {
 	Files int // and links
 	Bytes int64
 
-	Left    []Left   // what is still only in the guests
-	Kept    []Kept   // what is aside
-	Earlier []string // where the files are that results have replaced, and that were no inputs
-	Missing []string // the patterns that match in no guest
+	Left     []Left   // what is still only in the guests
+	Kept     []Kept   // what is aside
+	Earlier  []string // where the files are that results have replaced, and that were no inputs
+	Outdated []string // copies from another history that no result has replaced
+	Missing  []string // the patterns that match in no guest
 
 	Skipped []string // pipes, sockets and devices
 	Leaving []string // links that lead out of the working directory, and have brought nothing
@@ -92,8 +93,12 @@ func (r Report) Notices() (lines []string) {
 		lines = append(lines, "these links lead to nothing that the script has written, and stay links: "+Names(r.Leaving))
 	}
 	if len(r.Earlier) > 0 {
-		lines = append(lines, "results have replaced files that were no inputs, which are now "+Names(r.Earlier)+
-			"; --in sends such a file to the guests, and --replace does not keep it")
+		lines = append(lines, "results have replaced files that were no inputs, or lay behind links, which are now "+
+			Names(r.Earlier)+"; --in sends such a file to the guests, and --replace does not keep it")
+	}
+	if len(r.Outdated) > 0 {
+		lines = append(lines, "these files were copied before the guests went back to a checkpoint, "+
+			"and no result has replaced them: "+Names(r.Outdated))
 	}
 	kept := slices.SortedFunc(slices.Values(r.Kept), func(a, b Kept) int { return strings.Compare(a.As, b.As) })
 	for _, k := range kept[:min(len(kept), maxNamed)] {

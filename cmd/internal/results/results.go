@@ -7,7 +7,7 @@
 // user or another guest has written meanwhile. Otherwise it is put aside (host.go). Nothing is deleted.
 //
 // Collect may be interrupted at any point, and repeated, also after the guests have gone back to a checkpoint. A
-// journal tells it which files are its own.
+// journal tells it which files are its own (resume.go).
 package results
 
 import (
@@ -89,7 +89,7 @@ func Collect(ctx context.Context, cfg Config) (Report, error) {
 		return Report{}, err
 	}
 	c.finish(ctx)
-	c.report.Earlier = h.earlier()
+	c.report.Earlier, c.report.Outdated = h.earlier(), h.stillOutdated()
 	return c.report, ctx.Err()
 }
 

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -65,6 +66,17 @@ var stories = map[string]story{
 	"the user wants earlier results replaced": {
 		before: "echo 0 | tee a b", replace: true, g1: "echo 1 | tee a b", meanwhile: "echo u >b",
 		tree: "a=1 aside/g1/b=1 b=u", notices: "changed here",
+	},
+	"the script replaces a link that was given as an input": {
+		before: "mkdir run1; echo 0 >run1/out; ln -s run1 cur", in: "cur", g1: "rm -r cur; mkdir cur; echo 1 >cur/out",
+		tree: "aside/before.job/run1/out=0 cur->run1 run1/out=1", notices: "before.job/run1/out",
+	},
+	"the script replaces links of the user": {
+		before: "mkdir d; ln -s mine d/given; ln -s mine latest; ln -s mine field; ln -s same", in: "d",
+		g1: "ln -sfn new d/given; ln -s new latest; echo 1 >../far; ln -s ../far field; ln -s same",
+		tree: "aside/before.job/field->mine aside/before.job/latest->mine " +
+			"d/given->new field=1 latest->new same->same",
+		notices: "aside/before.job/field, aside/before.job/latest;",
 	},
 	"an earlier job has put results aside": {
 		before: "mkdir -p aside/g2; echo 0 >aside/g2/log", g1: "echo 1 >log", g2: "echo 2 >log",
@@ -223,6 +235,83 @@ func TestCollect_KnowsItsOwnCopies(t *testing.T) {
 	r.sh("host", "echo user >edited")
 	r.wantNotices(r.collect(), "kept edited")
 	r.wantTree("a=2 aside/g1/edited=2 b=2 edited=user")
+}
+
+func TestCollect_UndoesOrNamesTheCopiesOfAnotherHistory(t *testing.T) {
+	for _, out := range []string{"", "*"} {
+		r := newRig(t, "")
+		r.play(story{before: "mkdir d; echo 0 | tee d/restart d/edited d/ranks; ln -s restart d/last", in: "d", out: out})
+		r.sh("g1", "mv job checkpoint; cp -a checkpoint job; cd job; echo bad | tee d/restart d/edited d/ranks core log")
+		r.sh("g1/job", "ln -sfn ranks d/last; ln -s ranks d/same")
+		r.wantNotices(r.collect(), "")
+		r.sh("host", "echo user >d/edited")
+		r.History = "after a rollback"
+		r.sh(".", "rm -r g1/job; mv g1/checkpoint g1/job; echo 2 >g2/job/d/ranks")
+		r.sh("g1/job", "echo 1 >log; ln -s ranks d/same")
+		for range 2 {
+			r.wantNotices(r.collect(), "no result has replaced them: core")
+			r.wantTree("core=bad d/edited=user d/last->restart d/ranks=2 d/restart=0 d/same->ranks log=1")
+		}
+	}
+}
+
+func TestCollect_SparesTheCopiesOfASkippedGuest(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{g1: "echo 1 >log", g2: "echo 2 >log"})
+	both := r.Guests
+	r.Guests = both[:1]
+	r.collect()
+	r.Guests = both[1:]
+	r.wantNotices(r.collect(), "guest g1 has another version")
+	r.wantTree("aside/g2/log=2 log=1")
+}
+
+func TestCollect_ReadsAJournalWithoutHistories(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{g1: "echo 1 | tee a b"})
+	r.collect()
+	r.sh(".", `grep -q '"first"' journal; sed -i 's/ "first".*//' journal; echo 2 >g1/job/a; rm g1/job/b`)
+	r.History = "after a rollback"
+	r.wantNotices(r.collect(), "")
+	r.wantTree("a=2 b=1")
+}
+
+func TestCollect_SparesWhatAnotherJobPutsInPlaceOfAMovedFile(t *testing.T) {
+	const files = 50
+	r := newRig(t, "")
+	r.Guests = r.Guests[:1]
+	fill := func(text string) string { return fmt.Sprintf("for i in $(seq %d); do echo %s >$i; done", files, text) }
+	r.play(story{before: fill("old") + "; echo other >../other", g1: fill("ours")})
+	var ended atomic.Bool
+	var other sync.WaitGroup
+	var placed []string
+	other.Go(func() {
+		for i := 0; !ended.Load(); i++ {
+			if name := fmt.Sprint(i%files + 1); os.Link(r.dir+"/other", r.HostDir+"/"+name) == nil {
+				placed = append(placed, name)
+			}
+		}
+	})
+	_, err := Collect(t.Context(), r.Config)
+	ended.Store(true)
+	other.Wait()
+	must(t, err)
+	for _, name := range placed {
+		r.sh("host", fmt.Sprintf("grep -q other %s && grep -q ours aside/g1/%[1]s", name))
+	}
+}
+
+func TestCollect_SyncsWhatAnEarlierCallHasFilled(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "mkdir d; echo 0 >d/rows", g1: "mkdir d; echo 1 >d/rows"})
+	r.collect()
+	h, err := openHost(r.Config)
+	must(t, err)
+	defer h.close()
+	want := []string{".", "aside", "aside/before.job", "aside/before.job/d", "d"}
+	if got := h.toSync(); !slices.Equal(got, want) {
+		t.Errorf("the next call syncs %q, want %q", got, want)
+	}
 }
 
 func TestCollect_SparesAnEditDuringTheCopy(t *testing.T) {

@@ -48,8 +48,18 @@ func (it item) isInput() bool {
 	})
 }
 
-// isOriginal reports whether the item is an input that the script has left alone, and that the job's directory has.
-func (it item) isOriginal(h *host) bool { return it.untouched() && it.isInput() && h.has(it.name) }
+// isResult reports whether an item of a selected tree may have to be copied.
+func (it item) isResult() bool { return !it.untouched() || len(it.from.cfg.Out) > 0 || it.isSpoiled() }
+
+// isSpoiled reports whether the item is an input that a result of another history has replaced in the job's directory.
+func (it item) isSpoiled() bool { return it.from.host.outdated[it.name] && it.isInput() }
+
+// isNeedless reports whether the script has left the item alone, and the job's directory has that input, or the version
+// of a guest in which the script has changed it.
+func (it item) isNeedless() bool {
+	h := it.from.host
+	return it.untouched() && (it.isInput() && !it.isSpoiled() && h.has(it.name) || h.isChangedElsewhere(it.name))
+}
 
 // mayBeShared reports whether the item is a file of the first guest if it has the same name and version. Behind a link,
 // only the nanoseconds of its times show that.
@@ -60,8 +70,9 @@ func (it item) mayBeShared() bool {
 // survey is one look at the results of a guest.
 type survey struct {
 	Guest
-	cfg *Config
-	in  shell.Runner
+	cfg  *Config
+	host *host
+	in   shell.Runner
 
 	logical, physical string // the working directory, as pwd prints it without and with -P
 	state             string // the directory of Listing
@@ -79,7 +90,7 @@ type survey struct {
 // survey finds the results of a guest. Its errors are in the outcome.
 func (c *collector) survey(ctx context.Context, g Guest, in shell.Runner) *survey {
 	s := &survey{
-		Guest: g, cfg: &c.Config, in: in,
+		Guest: g, cfg: &c.Config, host: c.host, in: in,
 		items: map[string]item{}, links: map[string]link{}, matched: map[string]bool{}, brought: map[string]string{},
 	}
 	if err := s.find(ctx); err != nil {
@@ -114,7 +125,7 @@ func (s *survey) find(ctx context.Context) error {
 		case it.name == "." || s.isOurs(it.path):
 		case it.isLink():
 			s.links[it.name] = link{item: it, named: selected[it.name]}
-		case !it.untouched() || len(s.cfg.Out) > 0:
+		case it.isResult():
 			s.items[it.name] = it
 		}
 		return checkCount(len(s.items) + len(s.links))

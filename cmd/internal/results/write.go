@@ -31,26 +31,32 @@ func (h *host) put(it item, s spot, create func(part string) error) (err error) 
 		return err
 	}
 	h.journal.add(it, s, made)
-	if s.there == nil { // unlike a rename, a link spares what another job has just put there
-		if err := h.root.Link(part, s.name); err == nil {
-			return h.root.Remove(part)
-		} else if errors.Is(err, fs.ErrExist) {
-			return errOvertaken
-		}
-	}
-	now, err := h.root.Lstat(s.name)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	switch now, err := h.root.Lstat(s.name); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
 		return err
-	}
-	if now != nil && (s.there == nil || copyMark(s.name, now) != copyMark(s.name, s.there)) {
+	case s.there == nil || copyMark(s.name, now) != copyMark(s.name, s.there):
 		return errOvertaken
-	}
-	if now != nil {
+	case !h.mustKeep(it, s):
+		return h.root.Rename(part, s.name)
+	default:
 		if err := h.keepEarlier(it, s); err != nil {
 			return err
 		}
 	}
-	return h.root.Rename(part, s.name)
+	return h.occupy(part, s.name)
+}
+
+// occupy gives a result a vacant name. Unlike a rename, a link spares what another job has just put there.
+func (h *host) occupy(part, name string) error {
+	switch err := h.root.Link(part, name); {
+	case err == nil:
+		return h.root.Remove(part)
+	case errors.Is(err, fs.ErrExist) || h.has(name):
+		return errOvertaken
+	default: // the file system may have no hard links
+		return h.root.Rename(part, name)
+	}
 }
 
 var errOvertaken = fault.New(fault.Exists, "it has changed here during the copy")
