@@ -17,9 +17,18 @@ import (
 
 func (j Job) journal() string { return filepath.Join(j.StateDir, "results") }
 
-func (j Job) hasCopiedResults() bool {
-	_, err := os.Stat(j.journal())
-	return err == nil
+// hasResultsAmongInputs reports whether results that have arrived may have changed the digest of the inputs.
+func (j Job) hasResultsAmongInputs() bool {
+	copies := results.Copies(j.journal())
+	dir, err := filepath.EvalSymlinks(j.HostDir)
+	if err != nil || j.FollowLinks {
+		return len(copies) > 0
+	}
+	return slices.ContainsFunc(j.In, func(name string) bool {
+		input, err := filepath.EvalSymlinks(j.onHost(name))
+		return err == nil && j.placeOf(name) != "." &&
+			slices.ContainsFunc(copies, func(copied string) bool { return isWithin(input, filepath.Join(dir, copied)) })
+	})
 }
 
 // ForgetResults removes the list of the results that have arrived, when no job will continue this one.
@@ -67,17 +76,12 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 		},
 		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Replace: r.Replace, Unlisted: r.started.token == "",
 		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
-		Journal: r.journal(), History: history,
+		Journal: r.journal(), History: history, Inputs: r.ownInputs(),
 	}
 	shows := map[string]func(done, total int64){}
 	for _, g := range r.Guests {
 		if !slices.Contains(r.SkipGuests, g.Name) {
 			cfg.Guests, shows[g.Name] = append(cfg.Guests, r.started.guest(g.Name)), r.progress("from guest "+g.Name)
-		}
-	}
-	for _, name := range r.inputs() {
-		if place := r.placeOf(name); filepath.Join(r.HostDir, place) == filepath.Clean(r.onHost(name)) {
-			cfg.Inputs = append(cfg.Inputs, place)
 		}
 	}
 	if cfg.Unlisted {

@@ -8,6 +8,7 @@ package jobscript
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/results"
 	"fermata/cmd/internal/shell"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -81,9 +83,10 @@ type run struct {
 	Job
 	cluster        Cluster
 	stdout, stderr *transcript
-	looked         bool  // whether the command has begun
-	begun          bool  // at the latest look
-	started        start // how it has begun, or is about to
+	looked         bool   // whether the command has begun
+	begun          bool   // at the latest look
+	started        start  // how it has begun, or is about to
+	token          string // its own, because the inputs may have changed since another attempt has staged some guests
 	fingerprint    func() fingerprint
 	changes        string // between the command that runs and this one, for a message
 	diskFull       bool   // the user has been told
@@ -93,7 +96,7 @@ type run struct {
 // If ctx ends first, the command runs on, and another call continues.
 func (j Job) Run(ctx context.Context, c Cluster) (status int, err error) {
 	r := &run{Job: j, cluster: c, stdout: j.transcript("stdout", j.Stdout), stderr: j.transcript("stderr", j.Stderr)}
-	r.fingerprint = sync.OnceValue(j.fingerprint)
+	r.token, r.fingerprint = rand.Text()[:10], sync.OnceValue(j.fingerprint)
 	defer r.stdout.close()
 	defer r.stderr.close()
 	said := ""
@@ -143,7 +146,7 @@ func (r *run) try(ctx context.Context) (status int, err error) {
 		if !r.looked && !r.Requeued { // another job with this key has left them
 			r.stdout.forget()
 			r.stderr.forget()
-			_ = r.ForgetResults() // they would only let results replace those that it has put aside
+			_ = r.ForgetResults() // noteHost forgets what matters
 		}
 		r.looked = true
 		if err := r.begin(ctx, first); err != nil {
@@ -165,14 +168,18 @@ func (r *run) try(ctx context.Context) (status int, err error) {
 }
 
 func (r *run) begin(ctx context.Context, first Shell) error {
+	// Check cannot do this: a job that continues another must not be refused because of that one's results.
+	if err := r.checkOverlaps(); err != nil {
+		return err
+	}
 	r.Notice("guest %s is up; copying the inputs as soon as cloud-init has set up the guests", r.Guests[0].Name)
-	if r.hasCopiedResults() {
+	if len(results.Copies(r.journal())) > 0 {
 		r.Notice("the script begins anew, but an earlier attempt has already copied results, which may be among the inputs")
 	}
 	if err := r.cluster.Await(ctx, r.Guests[1:]); err != nil {
 		return err
 	}
-	r.started = startOf(first.Instance(), r.WorkDir, r.fingerprint())
+	r.started = start{token: r.token, dir: r.WorkDir, fingerprint: r.fingerprint()}
 	if err := r.stageIn(ctx, first); err != nil {
 		return err
 	}

@@ -43,7 +43,8 @@ fi`
 const markScript = `cd -- "$1" && rm -f ` + results.Marker + ` && ln -s "$2" ` + results.Marker
 
 const (
-	storeBaselineScript = `cat >"$state/host.$1"`
+	// storeBaselineScript prints something if another attempt has begun to stage.
+	storeBaselineScript = `cat >"$state/host.$1" && set -- "$state"/host.* && printf %s "$2"`
 	baselineScript      = `[ ! -e "$state/host.$1" ] || cat "$state/host.$1"`
 )
 

@@ -68,7 +68,7 @@ func (j Job) Check() error {
 		}
 		whole, place := filepath.Clean(j.onHost(name)), j.placeOf(name)
 		if other, taken := sources[place]; taken && other != whole {
-			errs = append(errs, fault.New(fault.Invalid, "%s and %s would both be %s in the guests", other, whole, place))
+			errs = append(errs, errSamePlace(other, whole, place))
 		}
 		sources[place] = whole
 	}
@@ -161,8 +161,15 @@ func (r *run) noteHost(ctx context.Context, first Shell) error {
 	for _, name := range r.inputs() {
 		inputs = append(inputs, r.onHost(name))
 	}
+	if err := results.ForgetCopies(r.journal()); err != nil {
+		return fault.New(fault.Invalid, "forget which results were copied earlier: %v", err)
+	}
 	baseline := results.NoteHost(ctx, r.HostDir, inputs).Marshal()
-	_, err := ask(ctx, first, "store the list of the job's directory", baseline, storeBaselineScript, r.started.token)
+	other, err := ask(ctx, first, "store the list of the job's directory", baseline, storeBaselineScript, r.started.token)
+	if other != "" {
+		r.Notice("copying the inputs over those of an interrupted attempt; any that you have removed stay in the guests; %s",
+			beginAnew)
+	}
 	return err
 }
 

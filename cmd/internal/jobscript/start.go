@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -29,11 +28,6 @@ var fingerprinted = fingerprint{"command line", "variables", "script", "inputs"}
 
 // unknown stands for a digest that could not be computed.
 const unknown = "-"
-
-// startOf derives the token from the fingerprint, so that a job with other inputs does not count as staged.
-func startOf(instance, dir string, f fingerprint) start {
-	return start{token: digest(append([]string{instance, dir}, f[:]...)...), dir: dir, fingerprint: f}
-}
 
 // String returns the token and the fingerprint. It is shorter than 60 bytes, so ext4 keeps a link to it in the inode.
 func (s start) String() string { return s.token + " " + strings.Join(s.fingerprint[:], " ") }
@@ -68,10 +62,15 @@ func (r *run) look(ctx context.Context, first Shell) error {
 func (r *run) compare() {
 	var changed []string
 	// Nobody expects a job that is requeued to read its inputs again, and results may have changed them.
-	readsInputs := !r.Requeued && !r.hasCopiedResults()
+	readsInputs := !r.Requeued && !r.hasResultsAmongInputs()
 	for i, now := range r.fingerprint() {
 		before := cmp.Or(r.started.fingerprint[i], unknown)
-		if before != unknown && now != unknown && before != now && (readsInputs || fingerprinted[i] != "inputs") {
+		known := before != unknown && now != unknown
+		if fingerprinted[i] == "inputs" {
+			readsInputs = readsInputs && known
+			known = readsInputs
+		}
+		if known && before != now {
 			changed = append(changed, fingerprinted[i])
 		}
 	}
@@ -109,23 +108,47 @@ func (j Job) scriptDigest() string {
 
 // inputsDigest goes by names, sizes and times. It leaves out the job's directory as a whole, which has its output.
 func (j Job) inputsDigest() string {
-	sum := sha256.New()
+	sum, files := sha256.New(), 0
+	var add func(top, name string, info fs.FileInfo, above []fs.FileInfo) bool
+	add = func(top, name string, info fs.FileInfo, above []fs.FileInfo) bool {
+		if files++; !info.IsDir() {
+			_, _ = fmt.Fprintf(sum, "%q %d %d", name, info.Size(), info.ModTime().Unix())
+			return true
+		}
+		entries, err := os.ReadDir(top + name)
+		above = append(above, info)
+		for _, e := range entries {
+			name := name + "/" + e.Name()
+			info, err := e.Info()
+			if err != nil || files > maxCompared || !add(top, name, j.asCopied(top+name, info, above), above) {
+				return false
+			}
+		}
+		return err == nil
+	}
 	for _, name := range j.In {
 		if _, _ = fmt.Fprintf(sum, "%q", name); j.placeOf(name) == "." { // a hash never fails
 			continue
 		}
-		top, err := filepath.EvalSymlinks(j.onHost(name))
-		if err == nil {
-			err = filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
-				if err == nil && !info.IsDir() {
-					_, err = fmt.Fprintf(sum, "%q %d %d", path[len(top):], info.Size(), info.ModTime().Unix())
-				}
-				return err
-			})
-		}
-		if err != nil {
+		if info, err := os.Stat(j.onHost(name)); err != nil || !add(j.onHost(name), "", info, nil) {
 			return unknown
 		}
 	}
 	return digest(string(sum.Sum(nil)))
+}
+
+// maxCompared bounds the inputs in a fingerprint, because links that are followed may lead to a whole file system.
+const maxCompared = 1 << 22
+
+// asCopied applies FollowLinks to an entry below some directories, as access.CopyOptions does.
+func (j Job) asCopied(name string, info fs.FileInfo, above []fs.FileInfo) fs.FileInfo {
+	if !j.FollowLinks || info.Mode()&fs.ModeSymlink == 0 {
+		return info
+	}
+	end, err := os.Stat(name)
+	if err != nil || !end.IsDir() && !end.Mode().IsRegular() ||
+		slices.ContainsFunc(above, func(dir fs.FileInfo) bool { return os.SameFile(dir, end) }) {
+		return info
+	}
+	return end
 }

@@ -216,14 +216,117 @@ func TestRun_TellsLeftResultsFromMissingOnes(t *testing.T) {
 }
 
 func TestRun_SaysThatInputsAreNotCopiedAgainAfterAFailure(t *testing.T) {
+	for result, want := range map[string]string{
+		"log":     "so the changes to the inputs have no effect; ",
+		"src/log": "with the files that the first job has copied; ", // the result alone changes the inputs
+	} {
+		t.Run(result, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, `cat src/solve.py | tee `+result+`; exit 1`)
+			r.write("src/solve.py", "old\n")
+			r.In = []string{"src"}
+			r.finish(1, "old\n")
+			r.write("src/solve.py", "mended\n")
+			r.finish(1, "old\n")
+			r.wantNotices(want+beginAnew, 1)
+		})
+	}
+}
+
+func TestRun_KeepsTheResultsOfAnEarlierJobAlthoughItIsRequeued(t *testing.T) {
 	t.Parallel()
-	r := newRig(t, `cat solve.py | tee log; exit 1`)
+	r := newRig(t, `echo $N >>rows; exit 1`)
+	r.write("rows", "0\n")
+	r.Env = []string{"N=1"}
+	r.finish(1, "")
+	r.guests, r.Env, r.Requeued = &homes{dir: t.TempDir()}, []string{"N=2"}, true
+	r.finish(1, "")
+	r.wantFile("rows", "2\n")
+	r.wantFile("aside.2/before.job/rows", "1\n")
+	r.wantNotices("aside.2/before.job/rows, aside/before.job/rows;", 1)
+}
+
+// withoutSecond is a cluster whose job ends when it comes to the second guest.
+type withoutSecond struct {
+	*homes
+	cancel func()
+}
+
+func (c withoutSecond) Login(ctx context.Context, guest string) (Shell, error) {
+	if guest == "g2" {
+		c.cancel()
+		return nil, ctx.Err()
+	}
+	return c.homes.Login(ctx, guest)
+}
+
+func TestRun_StagesAgainWhatAnotherAttemptHasStaged(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, "")
 	r.write("solve.py", "old\n")
-	r.In = []string{"solve.py"}
-	r.finish(1, "old\n")
+	r.Command, r.In = []string{"cat", "solve.py"}, []string{"."}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if _, err := r.Run(ctx, withoutSecond{r.guests, cancel}); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the first job has ended with %v", err)
+	}
+	r.wantNotices("stay in the guests", 0)
 	r.write("solve.py", "mended\n")
-	r.finish(1, "old\n")
-	r.wantNotices("with the files that the first job has copied; "+beginAnew, 1)
+	r.finish(0, "mended\n")
+	r.wantNotices("stay in the guests", 1)
+}
+
+func TestRun_RefusesAnInputInThePlaceOfAnother(t *testing.T) {
+	for _, c := range []struct {
+		in, command string
+		refused     bool
+	}{
+		{". ../far/params", "true", true},
+		{"../far/params .", "true", true},
+		{".", "../far/run.sh", true},
+		{". ../far/data", "true", true},
+		{"data/both ../far/data", "true", true},
+		{"data/own ../far/data ../far/params", "../far/run.sh", false},
+		{". ../far/same ../far/merged", "true", false},
+	} {
+		t.Run(c.in, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t, "")
+			r.HostDir += "/here"
+			for _, name := range strings.Fields(`params run.sh data/own data/both same merged/own
+				../far/params ../far/run.sh ../far/data/both ../far/merged/far`) {
+				r.write(name, "#!/bin/sh\n")
+			}
+			must(t, os.Link(r.onHost("same"), r.onHost("../far/same")))
+			r.Command, r.In = []string{c.command}, strings.Fields(c.in)
+			_, err := r.Run(t.Context(), r.guests)
+			if (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "would both be") {
+				t.Errorf("the job has ended with %v", err)
+			}
+		})
+	}
+}
+
+func TestFingerprint_FollowsLinksAsTheCopyDoes(t *testing.T) {
+	r := newRig(t, "")
+	r.write("far/f", "old")
+	r.write("data/a", "a")
+	must(t, errors.Join(os.Symlink(".", r.onHost("data/up")), os.Symlink("gone", r.onHost("data/dangling"))))
+	r.In = []string{"data"}
+	both := func() (plain, followed string) {
+		following := r.Job
+		following.FollowLinks = true
+		return r.inputsDigest(), following.inputsDigest()
+	}
+	if plain, followed := both(); plain != followed || plain == unknown {
+		t.Errorf("links that stay links give %s and %s", plain, followed)
+	}
+	must(t, os.Symlink("../far", r.onHost("data/far")))
+	plain, followed := both()
+	r.write("far/f", "longer")
+	if plainNow, followedNow := both(); plain == followed || plainNow != plain || followedNow == followed {
+		t.Errorf("%s and %s, and after a change behind the link %s and %s", plain, followed, plainNow, followedNow)
+	}
 }
 
 func TestRun_WarnsOfAnyGuestsFullDisk(t *testing.T) {
