@@ -77,7 +77,7 @@ func TestMistakes_AreOneLine(t *testing.T) {
 		{"cluster bogus", 2, `unknown command "bogus" for "fermata cluster"`},
 		{"completion tcsh", 2, `unknown command "tcsh"`},
 		{"cluster list extra", 2, `"extra"`},
-		{"cluster show", 2, "CLUSTER is missing"},
+		{"cluster show", 2, "fermata: cluster show: CLUSTER is missing"},
 		{"cluster show a b", 2, `unexpected argument "b"`},
 		{"cluster list -o xml", 2, "want table, json, yaml"},
 		{"cluster list --nope", 2, "unknown flag: --nope"},

@@ -57,7 +57,7 @@ func Killed(err error) bool {
 
 // Line returns the command line that runs a script.
 func Line(body string, args ...string) string {
-	return text.Command(append([]string{"sh", "-c", body, "fermata"}, args...)...)
+	return text.Command(append([]string{"sh", "-c", body, "sh"}, args...)...)
 }
 
 // List returns names as input for xargs -0.
