@@ -34,6 +34,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 		Jobs: a.roster.Attempts(a.cfg.Jobs), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),
 	}
+	if !a.keeper.QEMU.HasXenSave { // a migration leaves the disks unreadable until the guest runs again
+		info.Features = slices.DeleteFunc(info.Features, func(f string) bool { return f == api.FeatureFinal })
+	}
 	info.OldGateways = a.wire.OldGateways()
 	info.NumaNodes, info.HugePageBytes = a.numaNodes, a.keeper.HugePageBytes()
 	if id := a.cfg.Identity; id != nil {

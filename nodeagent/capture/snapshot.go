@@ -146,7 +146,7 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 		unsaved[i] &^= ch.saved[i]
 	}
 	for first, n := range unsaved.runs() {
-		for ; n > 0 && c.copied < hotBytes; first, n = first+1, n-1 {
+		for ; n > 0 && c.copied < hotBytes && !t.final; first, n = first+1, n-1 {
 			err := c.save(ref, ch, first)
 			if errors.Is(err, ErrOverBudget) {
 				break

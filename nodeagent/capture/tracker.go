@@ -102,6 +102,7 @@ type Tracker struct {
 	leastHot  int64         // the constant, except in tests
 	protected int64         // bytes that the last Arm has protected, in whole chunks
 	inPause   time.Duration // how long the next cut may copy the hot working set; 0: it does not
+	final     bool          // see SetFinal
 
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
@@ -267,6 +268,11 @@ func (t *Tracker) fail(err error) {
 	t.faults.Stop()
 }
 
+// SetFinal says whether the guest stays paused after the next cuts. These then copy nothing to spare it faults.
+//
+// Concurrency: as for Arm.
+func (t *Tracker) SetFinal(final bool) { t.final = final }
+
 // Arm protects all open memory while the guest runs, so that a cut soon afterwards has little to
 // do. If full is set, the cut takes all memory, not only what was written since the last cut that
 // was kept. If no cut was kept, it always takes all memory.
@@ -283,9 +289,11 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	if t.pool == nil {
 		t.pool = newPool(t.budget, t.unit())
 	}
-	if t.pool.recycles = t.fine.Load(); t.pool.recycles {
+	switch t.pool.recycles = t.fine.Load(); {
+	case t.final:
+	case t.pool.recycles:
 		t.pool.warm(hotBytes)
-	} else {
+	default:
 		t.pool.warm(warmBytes)
 	}
 	t.full = full || t.base == 0

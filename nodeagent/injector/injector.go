@@ -161,6 +161,18 @@ func (in *Injector) End(ctx context.Context, c *guest.Cluster, keep []string) (s
 	return spoilt
 }
 
+// Halt keeps the faults of a cluster from ending by themselves, because End is about to be called.
+//
+// Preconditions: the caller has the cluster's turn.
+func (in *Injector) Halt(c *guest.Cluster) {
+	in.mu.Lock()
+	l := in.ledgers[c.Name]
+	in.mu.Unlock()
+	if l != nil {
+		l.stopWatches()
+	}
+}
+
 // Leave leaves the faults of a cluster to their sentries and to the next agent.
 //
 // Preconditions: the caller has the cluster's turn.

@@ -28,8 +28,18 @@ func (k *Keeper) Destroy(ctx context.Context, req *api.DestroyGuestsRequest) err
 //
 // Preconditions: the caller has the cluster's turn.
 func (k *Keeper) end(ctx context.Context, c *guest.Cluster) error {
-	c.Doom(ctx)
+	// If the journal is full, guests that a final round keeps paused must still be resumed.
+	if err := c.Update(func(rec *journal.Cluster) { rec.Released = false }); err != nil {
+		return err
+	}
+	k.doom(ctx, c)
 	return k.destroy(ctx, c, c.EndRounds(ctx))
+}
+
+// doom keeps rounds and injected faults from resuming guests that are about to end.
+func (k *Keeper) doom(ctx context.Context, c *guest.Cluster) {
+	k.Faults.Halt(c) // the end of a fault may be waiting for the round
+	c.Doom(ctx)
 }
 
 // destroy destroys the cluster's guests. ended is the error with which the cluster's rounds have

@@ -87,7 +87,7 @@ func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSp
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
 	status, err := g.Machine.Status(ctx)
-	if err != nil || status != vmm.StatusRunning && !(status == vmm.StatusPaused && g.Held()) {
+	if err != nil || status != vmm.StatusRunning && status != vmm.StatusPaused { // as by a fault or a final round
 		return errors.Join(errors.New("it does not run"), err)
 	}
 	if g.Machine.State().Fingerprint.GenerationID != saved.GenerationID { // QEMU would write its own into the memory
@@ -174,7 +174,7 @@ func (k *Keeper) retire(
 	for _, spec := range req.Guests {
 		names = append(names, spec.Name)
 	}
-	c.Doom(ctx)
+	k.doom(ctx, c)
 	spoilt := k.Faults.End(ctx, c, names) // before the rounds, because one may wait for them
 	if ended := c.EndRounds(ctx); ended != nil {
 		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)

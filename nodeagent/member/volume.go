@@ -136,7 +136,7 @@ func (s *session) arm(ctx context.Context, way pages.Way) error {
 			if v.way != way {
 				continue
 			}
-			err := pacer.Background(func() (err error) {
+			err := s.beside(func() (err error) {
 				if v.step != stepProtect {
 					return v.Arm(ctx, true) // it can read all its data anyway
 				}
@@ -158,6 +158,14 @@ func (s *session) arm(ctx context.Context, way pages.Way) error {
 		}
 		return nil
 	})
+}
+
+// beside runs work with a lower priority than the guests, unless the round is final. Then it is in a hurry.
+func (s *session) beside(work func() error) error {
+	if s.options.Stay > 0 {
+		return work()
+	}
+	return pacer.Background(work)
 }
 
 // lazyPatience bounds how long a round waits for lazy disks. The coordinator allows about a minute for the

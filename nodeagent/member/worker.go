@@ -254,7 +254,13 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 		if w.session == nil {
 			return nil, nil
 		}
-		return nil, w.session.tryResume(ctx)
+		if err := w.session.tryResume(ctx); err != nil || w.session.options.Stay == 0 {
+			return nil, err
+		}
+		if err := w.discard(); err != nil { // no other action follows the end of a stay
+			w.rounds.node.Host.Log.Warn("cannot clean up after a final round", "cluster", a.Round.Cluster, "error", err)
+		}
+		return nil, nil
 	case round.DropGuests:
 		return nil, w.dropGuests()
 	case round.KeepImage:

@@ -81,6 +81,7 @@ func (d *Draft) Arm(ctx context.Context) (onRestore bool, err error) {
 	blocks := t.Blocks()
 	full := len(blocks) == 0 || d.plan(memoryKey(blocks[0])).whole != ""
 	t.SetFine(d.round.Lean)
+	t.SetFinal(d.round.options.Stay > 0)
 	if err := t.Arm(ctx, full); err != nil {
 		return false, err
 	}

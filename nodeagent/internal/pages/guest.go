@@ -24,6 +24,7 @@ type Tracker interface {
 	Relayed() bool
 
 	SetFine(fine bool)
+	SetFinal(final bool)
 	Include(block string, parts extent.Set) error
 	Study(ctx context.Context, a capture.Allowance) error
 	Progress() (done, total int64)

@@ -149,6 +149,7 @@ func (m *machine) start(error) (Tracker, error) {
 
 func (*machine) Blocks() []string                               { return []string{"0", "1"} }
 func (*machine) SetFine(bool)                                   {}
+func (*machine) SetFinal(bool)                                  {}
 func (*machine) Settle(context.Context) error                   { return nil }
 func (*machine) Lookout(func() capture.Hidden) *capture.Lookout { return nil }
 func (m *machine) Renew(context.Context, time.Duration) error   { return m.check() }
