@@ -87,7 +87,7 @@ func TestThenStop_SaysWhenItWasNotFinal(t *testing.T) {
 			},
 			why: "guests on node n1 may have run", stopped: true,
 		},
-		"an agent is old": {spoil: func(a *coordinatortest.Agent) { a.Amend(old) }, why: "node n1 is too old"},
+		"an agent is old": {spoil: func(a *coordinatortest.Agent) { a.Amend(old) }, why: "of node n1 is too old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLeasedRig(t, "n1", "n2")

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/coordinator/history"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -87,6 +88,8 @@ func TestWaiting_EndsWhenThereIsRoomUnderAnotherLeader(t *testing.T) {
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "saved as "+first[0].GetCheckpointId())
 	_, err := c.startCluster("web")
 	wantFault(t, err, fault.Busy, "is waiting")
+	_, err = c.DeleteCluster(t.Context(), &api.DeleteClusterRequest{Name: "web"})
+	wantFault(t, err, fault.Busy, "is waiting")
 	c.stop()
 	c = l.ready(1)
 	if again := c.leave("n1"); again[0].GetCheckpointId() != first[0].GetCheckpointId() || again[0].GetWaiting() == "" {
@@ -127,6 +130,59 @@ func TestWaiting_GoesBackToNoOlderCheckpoint(t *testing.T) {
 	c.comeBack("n1")
 	l.await("the wait ends", func() bool { return c.state("web") != api.ClusterState_CLUSTER_STATE_WAITING })
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_STOPPED, "cannot go on from "+id)
+}
+
+func TestLeave_TriesAnOrdinaryCheckpointAfterTheBarrier(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	l.agents["n1"].Inject(coordinatortest.Cut, coordinatortest.Refuse(fault.Deadline, "the pause budget is used up"))
+	if got := c.leave("n1")[0]; got.GetWaiting() == "" || got.GetFinal() || got.GetNotFinal() == "" {
+		t.Errorf("%v; want it to wait with a checkpoint that is not final", got)
+	}
+}
+
+func TestLeave_NeedsNoOtherNode(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	c.running("done", "a")
+	l.agents["n1"].EndAs("done", "a", "it has powered off", api.GuestEnding_GUEST_ENDING_POWERED_OFF)
+	c.awaitEvents(history.GuestPoweredOff, 1)
+	l.addAgent("n2")
+	c.awaitNodes()
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
+		t.Fatal(err)
+	}
+	l.agents["n2"].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "it is shutting down"))
+	all := c.leave("n1")
+	if done, web := all[0], all[1]; done.GetProblem() != "" || done.GetLeft() == "" || !web.GetFinal() {
+		t.Errorf("%v; want done to be left alone, and a final checkpoint of web", all)
+	}
+}
+
+func TestLeave_WaitsForTheDrainsOfOtherNodes(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	l.addAgent("head")
+	c.awaitNodes()
+	release := make(chan struct{})
+	ended := l.park("n1", coordinatortest.Persist, release, func() error {
+		_, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs}))
+		return err
+	})
+	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "head", WithinMs: minuteMs})
+	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "waiting for the drain of node n1"); {
+		e, err = stream.Recv()
+	}
+	close(release)
+	if _, leaveErr := follow(stream, err); leaveErr != nil || len(l.committed("web")) != 1 {
+		t.Errorf("the head has left with %v, and web has checkpoints %v", leaveErr, l.committed("web"))
+	}
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
 }
 
 func TestLeave_KeepsAnOperatorsCordon(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/coordinator/history"
@@ -47,6 +48,8 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	switch {
 	case err == nil, ctx.Err() != nil, fault.ClassOf(err) == fault.Busy:
 		return now, err
+	case s.awaitsHolder(c):
+		err = fault.WithHint(err, "a lost node may bring the checkpoint back; fermata restart "+c.Name+" gives it up")
 	case errors.Is(err, recovery.ErrNoCheckpoint), fault.ClassOf(err) == fault.Corrupt:
 		return now, s.endWaiting(ctx, c, err)
 	}
@@ -54,6 +57,13 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	s.room.retry = now.Add(min(firstRoomRetry<<min(s.room.failures, 8), lastRoomRetry))
 	s.room.failures++
 	return s.room.retry, s.noteWaiting(ctx, c, err)
+}
+
+// awaitsHolder reports whether the checkpoint of a waiting cluster is in the tiers, and one of their nodes is lost. That
+// may only be rebooting.
+func (s *supervisor) awaitsHolder(c store.Cluster) bool {
+	_, transient := c.Tier.Find(c.Waiting.Checkpoint)
+	return transient && slices.ContainsFunc(c.Holders(), func(node string) bool { return s.Nodes.Lost(node) != nil })
 }
 
 // changeWaiting changes the record of a cluster, if that still waits with the same checkpoint.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"fermata/coordinator/assign"
@@ -17,6 +18,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/wait"
 )
 
 // stepDrain names the progress events of a drain itself.
@@ -33,15 +35,38 @@ func (a Admin) Drain(ctx context.Context, req *api.DrainNodeRequest, p operation
 	})
 }
 
-// Leave is Drain at the request of the node itself. It keeps a cordon that exists.
+// heartbeat is the pause between the empty events of Leave. They show the node that this leader is alive.
+const heartbeat = time.Second
+
+// Leave is Drain at the request of the node itself. It keeps a cordon that exists. In the end, it waits for the drains
+// that are in progress, because the node may serve their repository, or run this coordinator.
 func (a Admin) Leave(ctx context.Context, req *api.LeaveRequest, p operation.Progress) (*api.Event, error) {
 	if req.GetWithinMs() == 0 {
 		return nil, fault.New(fault.Invalid, "within_ms is missing")
 	}
-	p(&api.Event{Step: stepDrain, Node: req.GetNode()}) // the node looks for the leader, and has little time
-	return a.drain(ctx, req.GetNode(), req.GetWithinMs(), p, func(_ context.Context, now string) string {
+	begun := time.Now()
+	beating, stop := context.WithCancel(ctx)
+	var beats sync.WaitGroup
+	defer beats.Wait()
+	defer stop()
+	beats.Go(func() {
+		_ = wait.Until(beating, heartbeat, func() (bool, error) { p(&api.Event{}); return false, nil }) // until stop
+	})
+	result, err := a.drain(ctx, req.GetNode(), req.GetWithinMs(), p, func(_ context.Context, now string) string {
 		return cmp.Or(now, leaving)
 	})
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithDeadline(ctx, begun.Add(time.Duration(req.GetWithinMs())*time.Millisecond*9/10))
+	defer cancel()
+	for _, op := range a.History.Running("") {
+		if op.GetKind() == history.Drain {
+			p(&api.Event{Step: stepDrain, Node: req.GetNode(), Text: "waiting for the drain of node " + op.GetNode()})
+			_, _ = a.History.Operation(ctx, op.GetId(), true) // its end is not this node's business
+		}
+	}
+	return result, nil
 }
 
 // drain gives the node the cordon that a function returns for the present one.
@@ -78,17 +103,21 @@ func (a Admin) drain(
 // summary returns the end of a drain for the history.
 func summary(report *api.DrainReport) (string, error) {
 	var stuck, waiting []string
+	count := 0
 	for _, c := range report.GetClusters() {
-		if c.GetProblem() != "" {
+		switch {
+		case c.GetProblem() != "":
 			stuck = append(stuck, c.GetName())
-		} else if c.GetWaiting() != "" {
+		case c.GetWaiting() != "":
 			waiting = append(waiting, c.GetName())
+		case c.GetLeft() == "":
+			count++
 		}
 	}
 	if len(stuck) > 0 {
 		return "", fault.New(fault.Busy, "not moved: %s", strings.Join(stuck, ", "))
 	}
-	moved := fmt.Sprintf("clusters moved: %d", len(report.GetClusters())-len(waiting))
+	moved := fmt.Sprintf("clusters moved: %d", count)
 	if len(waiting) > 0 {
 		moved += "; waiting: " + strings.Join(waiting, ", ")
 	}

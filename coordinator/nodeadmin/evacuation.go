@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,7 +17,6 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 	"fermata/protocol/wait"
 )
 
@@ -35,11 +35,14 @@ type evacuation struct {
 }
 
 func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
-	all, unread := e.Store.Clusters(ctx) // one record must not keep the others from being saved
+	all, unread := e.Store.Clusters(ctx)
+	if unread != nil && len(all) == 0 {
+		return unread
+	}
 	var own, held []store.Cluster
 	for _, c := range all {
-		switch here := len(c.GuestsOn(e.node)) > 0; {
-		case here && (c.State != api.ClusterState_CLUSTER_STATE_STOPPED || c.Waits()):
+		switch {
+		case e.needsNode(c) && (c.State != api.ClusterState_CLUSTER_STATE_STOPPED || c.Waits()):
 			own = append(own, c)
 			if s, err := spec.Stored(c.Name, c.Spec); err == nil && !c.AtRest() {
 				e.cost += schedule.Cost(c, s, schedule.ReadsAll(c)).Bound()
@@ -63,7 +66,15 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 		return fault.Wrap(fault.Aborted, context.Cause(ctx),
 			"cancelled; the node stays cordoned, and clusters that were saved go on when there is room")
 	}
-	return unread
+	if unread != nil {
+		report.Clusters = append(report.Clusters, drained("(unknown)", nil, unread))
+	}
+	return nil
+}
+
+// needsNode reports whether a cluster has guests on the node. A job ends with any of its nodes.
+func (e evacuation) needsNode(c store.Cluster) bool {
+	return len(c.GuestsOn(e.node)) > 0 || c.Job.Runs() && slices.Contains(e.Nodes.Hosting(c.Job.API()), e.node)
 }
 
 func (e evacuation) say(format string, args ...any) {
@@ -73,29 +84,76 @@ func (e evacuation) say(format string, args ...any) {
 // clear takes a cluster off the node, unless somebody else does. c is its record at the beginning of the drain.
 func (e evacuation) clear(ctx context.Context, c store.Cluster) *api.DrainedCluster {
 	name := c.Name
+	entry := e.exempt(ctx, c)
+	if entry == nil {
+		entry = e.park(ctx, name)
+	}
+	if entry.GetProblem() != "" {
+		e.say("%scluster %s: %s", api.WorkAtRisk, name, entry.GetProblem())
+	}
+	if entry.GetCheckpointId() != "" {
+		return entry
+	}
+	if c, err := e.Store.Cluster(ctx, name); err == nil && holdsParts(c, e.node) { // its newest work is only there
+		stable := e.drainParts(ctx, name, e.progress)
+		entry.CheckpointId, entry.Problem = stable.GetCheckpointId(), cmp.Or(entry.GetProblem(), stable.GetProblem())
+	}
+	return entry
+}
+
+// exempt returns the entry of a cluster that is not to be stopped, and otherwise nil.
+func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedCluster {
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return drained(c.Name, nil, err)
+	}
+	adopted := slices.IndexFunc(s.Guests, func(g spec.Guest) bool { return g.Adopt != "" })
+	launchedHere := func(g spec.Guest) bool { return g.Adopt == "" && c.Assignments[g.Name] == e.node }
+	switch {
+	case status.Finished(c, e.Nodes.Reported(c.AssignedNodes())):
+		return &api.DrainedCluster{Name: c.Name, Left: "its guests have powered off"}
+	case adopted < 0:
+		return nil
+	case !slices.ContainsFunc(s.Guests, launchedHere):
+		return &api.DrainedCluster{Name: c.Name, Left: "its guests on the node are adopted, and are left to their owner"}
+	}
+	taken, err := e.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name}, e.progress)
+	entry := drained(c.Name, taken.GetCheckpoint(), err)
+	if err == nil {
+		entry.Problem = fmt.Sprintf("it was saved, but runs on, because guest %s is adopted", s.Guests[adopted].Name)
+	}
+	return entry
+}
+
+// park saves and stops a cluster when it is free, and reports what becomes of it.
+func (e evacuation) park(ctx context.Context, name string) *api.DrainedCluster {
+	r := &rescue{evacuation: e}
+	var c store.Cluster
 	var taken *api.Checkpoint
 	var last error
 	err := wait.Until(ctx, lookEvery, func() (_ bool, err error) {
 		if c, err = e.Store.Cluster(ctx, name); err != nil {
-			last = err
+			last = cmp.Or(last, err)
 			return errors.Is(err, store.ErrNotFound), nil
 		}
-		switch c.State {
-		case api.ClusterState_CLUSTER_STATE_STARTING, api.ClusterState_CLUSTER_STATE_STOPPING:
+		switch {
+		case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
 			last = fault.New(fault.Busy, "it is %s", status.Word(c.State))
-			return false, nil
-		}
-		if last = nil; c.Waits() || c.State == api.ClusterState_CLUSTER_STATE_STOPPED || len(c.GuestsOn(e.node)) == 0 {
+		case c.Waits(), c.State == api.ClusterState_CLUSTER_STATE_STOPPED, !e.needsNode(c):
+			last = nil
 			return true, nil
+		case e.Term.Blocked(name): // as by the drain of another node
+			last = fault.New(fault.Busy, "%s is in progress", cmp.Or(e.Term.Claimed(name), "another command"))
+		default:
+			taken, last = r.try(ctx, c)
+			return last == nil || !r.goesOn(ctx, last), nil
 		}
-		taken, last = e.save(ctx, c)
-		return fault.ClassOf(last) != fault.Busy, nil
+		return false, nil
 	})
 	if err = cmp.Or(last, err); err != nil {
 		// A stop that has failed on some node leaves the cluster waiting all the same.
 		if c, _ = e.Store.Cluster(e.Term.Context(), name); !c.Waits() {
-			e.say("%scluster %s was not saved: %s", api.WorkAtRisk, name, text.OneLine(err))
-			return drained(name, nil, err)
+			return drained(name, nil, fmt.Errorf("not saved: %w", err))
 		}
 	}
 	entry := drained(name, taken, nil)
@@ -104,7 +162,7 @@ func (e evacuation) clear(ctx context.Context, c store.Cluster) *api.DrainedClus
 		epoch = c.Lineage.Origin
 	}
 	if epoch == 0 {
-		entry.Problem = "another command has stopped or started it meanwhile"
+		entry.Left = "another command has stopped it, or started it elsewhere"
 		return entry
 	}
 	entry.CheckpointId = record.ID(name, epoch)
@@ -112,35 +170,12 @@ func (e evacuation) clear(ctx context.Context, c store.Cluster) *api.DrainedClus
 	return entry
 }
 
-// save parks a cluster. The repository gets only the first half of the time if the tiers can take over.
-func (e evacuation) save(ctx context.Context, c store.Cluster) (*api.Checkpoint, error) {
-	order := operation.Parking{Cluster: c.Name, Node: e.node, Deadline: e.deadline}
-	left := time.Until(e.deadline)
-	tooSlow := func(cost time.Duration, cause string) {
-		if cost > left {
-			e.say("%scluster %s may not be saved in time: that may take %s, and %s are left; %s", api.WorkAtRisk,
-				c.Name, cost.Round(100*time.Millisecond), left.Round(100*time.Millisecond), cause)
-		}
-	}
-	if obstacle := e.Operations.TierObstacle(ctx, c); obstacle != nil {
-		tooSlow(e.cost, "no tier can take it: "+text.OneLine(obstacle))
-		return e.Operations.Park(ctx, order, e.progress)
-	}
-	if e.cost <= left/2 {
-		first := order
-		first.Deadline = time.Now().Add(left / 2)
-		taken, err := e.Operations.Park(ctx, first, e.progress)
-		if class := fault.ClassOf(err); err == nil || class == fault.Busy || class == fault.Invalid || ctx.Err() != nil {
-			return taken, err
-		}
-		e.say("the repository has not taken cluster %s, so the tiers do: %s", c.Name, text.OneLine(err))
-	} else {
-		tooSlow(c.Tier.Cost, "even the tiers are too slow")
-		e.say("the repository may be too slow for cluster %s, so the tiers take it", c.Name)
-	}
-	order.Transient = true
-	return e.Operations.Park(ctx, order, e.progress)
-}
+const (
+	// jobPatience is how long a job gets to notice that its cluster was saved. That of an earlier release does not.
+	jobPatience = 30 * time.Second
+	// requeueTime is how long it then needs its node, to requeue itself.
+	requeueTime = 8 * time.Second
+)
 
 // follow completes the entry of a cluster that was saved. It waits until the checkpoint is durable, and the cluster runs
 // or has found no room, but not until the very end of the node's time.
@@ -149,7 +184,10 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 	defer cancel()
 	entry.Waiting = "its record cannot be read"
 	var begun time.Time // of the checkpoint, if it was seen in the tiers
-	look := func() (bool, error) {
+	saved := time.Now()
+	attempted := saved // when the cluster's job was last seen running
+	// The entry says how far the cluster has come if the time is up.
+	_ = wait.Until(ctx, lookEvery, func() (bool, error) {
 		c, err := e.Store.Outline(e.Term.Context(), entry.GetName())
 		if err != nil {
 			return errors.Is(err, store.ErrNotFound), nil
@@ -167,15 +205,16 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 			entry.Waiting, entry.Problem = "", "its checkpoint was lost before it was durable"
 			return true, nil
 		case c.Job.ID != "":
-			entry.Waiting = "its job is requeued"
+			if c.Waits() {
+				attempted = time.Now()
+			}
+			entry.Waiting = "it goes on when its job is requeued"
+			settled = time.Since(attempted) > requeueTime || time.Since(saved) > jobPatience
 		case !c.Waits():
 			entry.Waiting, entry.Problem = "", "it was saved, but does not go on: "+cmp.Or(c.Reason, "it was stopped")
 		default:
 			entry.Waiting, settled = cmp.Or(c.Waiting.Reason, "it is being restarted"), c.Waiting.Reason != ""
 		}
-		return settled && !entry.NotDurable, nil
-	}
-	if done, _ := look(); !done {
-		_ = wait.Until(ctx, lookEvery, look) // the entry says how far the cluster has come
-	}
+		return settled && !entry.GetNotDurable(), nil
+	})
 }

@@ -32,9 +32,13 @@ func (a Admin) handOn(ctx context.Context, c store.Cluster, node string, p opera
 			}
 		}
 	}
-	stable, err := a.Operations.Tiers.Drain(ctx, c.Name, "", p)
+	return a.drainParts(ctx, c.Name, p)
+}
+
+func (a Admin) drainParts(ctx context.Context, cluster string, p operation.Progress) *api.DrainedCluster {
+	stable, err := a.Operations.Tiers.Drain(ctx, cluster, "", p)
 	if err != nil && !errors.Is(err, tiers.ErrNothing) {
-		return drained(c.Name, nil, fmt.Errorf("its newest checkpoint still has a part on the node: %w", err))
+		return drained(cluster, nil, fmt.Errorf("its newest checkpoint still has a part on the node: %w", err))
 	}
-	return drained(c.Name, stable, nil)
+	return drained(cluster, stable, nil)
 }

@@ -77,6 +77,9 @@ func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p P
 
 // BeginCheckpoint returns as soon as a checkpoint has begun, which then continues while the term lasts.
 func (r *Runner) BeginCheckpoint(ctx context.Context, req *api.CheckpointRequest) (*api.Operation, error) {
+	if req.GetThenStop() {
+		return nil, fault.New(fault.Invalid, "only the answer to TakeCheckpoint can say whether a checkpoint was final")
+	}
 	req.RequestId = cmp.Or(req.GetRequestId(), strings.ToLower(rand.Text()[:10]))
 	begun := make(chan error, 1) // receives nil when the round has begun or ended well, and otherwise the error
 	tell := func(err error) {

@@ -132,6 +132,9 @@ func (r *Runner) checkDeletable(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	if c.Waits() {
+		return fault.New(fault.Busy, "cluster %s is waiting; stop it first", name)
+	}
 	switch c.State {
 	case api.ClusterState_CLUSTER_STATE_STOPPED:
 	case api.ClusterState_CLUSTER_STATE_BROKEN:

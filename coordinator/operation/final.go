@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/outside"
 	"fermata/protocol/round"
 	"fermata/protocol/text"
 )
@@ -22,7 +23,7 @@ type final struct {
 	*checkpoint
 	limit *standstill
 
-	obstacle error // why the guests run on after the cut, as they do with older agents; set by plan
+	obstacle error // why the guests run on after the cut, as they do with older agents
 }
 
 // finalising returns the checkpoint of a request with ThenStop. The guests run again at deadline, unless that is zero.
@@ -40,18 +41,22 @@ func (f *final) plan(ctx context.Context) error {
 			return fault.New(fault.Invalid, "guest %s is adopted, so only its owner can end it", g.Name)
 		}
 	}
-	for _, info := range f.infos {
-		if info.GetAlive() && !slices.Contains(info.GetFeatures(), api.FeatureFinal) {
-			f.obstacle = fmt.Errorf("the agent of node %s is too old to keep guests paused", info.GetName())
-			ordinary, err := cutFor(&api.CheckpointRequest{Cut: f.req.Cut}, f.spec)
-			f.options.Cut = ordinary
-			return err
-		}
+	if i := slices.IndexFunc(f.infos, cannotStay); i >= 0 {
+		f.obstacle = fmt.Errorf("the agent or QEMU of node %s is too old to keep guests paused", f.infos[i].GetName())
+	}
+	if f.obstacle != nil {
+		ordinary, err := cutFor(&api.CheckpointRequest{Cut: f.req.Cut}, f.spec)
+		f.options.Cut = ordinary
+		return err
 	}
 	// The cut gets as long as a coloured one. The guests will be paused for longer anyway.
 	f.options.PauseBudget += f.options.SkewBudget
 	f.stay = f.Rounds.NewStay()
 	return nil
+}
+
+func cannotStay(n *api.NodeInfo) bool {
+	return n.GetAlive() && !slices.Contains(n.GetFeatures(), api.FeatureFinal)
 }
 
 func (f *final) run(ctx context.Context) (result *api.Event, err error) {
@@ -89,6 +94,9 @@ func (f *final) ended(taken *api.Checkpoint) {
 	taken.Stopped, taken.Final = true, ran == nil
 	if ran != nil {
 		taken.NotFinal = text.OneLine(ran)
+	}
+	if taken.GetLevel() == api.LevelTransient && f.spec != nil && f.spec.Has(outside.Hold) {
+		taken.Warnings = append(taken.Warnings, "frames that were held until a stable checkpoint have been dropped")
 	}
 }
 

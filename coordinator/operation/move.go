@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"fermata/coordinator/incarnate"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -23,12 +24,16 @@ func (r *Runner) Relocate(ctx context.Context, cluster string, p Progress) (*api
 	f := r.finalising(&api.CheckpointRequest{Cluster: cluster, ThenStop: true}, time.Time{}, p)
 	defer f.resume()
 	result, err := r.do(claimed, store.Checkpoint, cluster, "", f)
-	if fault.ClassOf(err) == fault.Deadline && ctx.Err() == nil { // guests that run can wait longer
-		f.resume()
+	failed := func(err error) (*api.Checkpoint, error) {
+		if fault.ClassOf(err) != fault.Deadline || ctx.Err() != nil {
+			return nil, err
+		}
+		f.resume() // guests that run can wait longer
 		end()
 		return r.relocateRunning(ctx, cluster, err, p)
-	} else if err != nil {
-		return nil, err
+	}
+	if err != nil {
+		return failed(err)
 	}
 	taken := result.GetCheckpoint()
 	if f.paused() != nil { // guests that run would miss the others
@@ -42,7 +47,9 @@ func (r *Runner) Relocate(ctx context.Context, cluster string, p Progress) (*api
 		result, err = r.do(ctx, store.Restart, cluster, "", moving)
 		return err
 	})
-	if err != nil {
+	if err != nil && o.up.Phase() == incarnate.Planning {
+		return failed(err)
+	} else if err != nil {
 		return nil, err
 	}
 	f.ended(taken)

@@ -20,8 +20,10 @@ import (
 // Parking asks to save a cluster from a node that is about to leave.
 type Parking struct {
 	Cluster, Node string
-	Deadline      time.Time // when the guests run again, unless the checkpoint is committed
+	Needed        func(store.Cluster) bool // reports whether the cluster still depends on the node
+	Deadline      time.Time                // when the guests run again, unless the checkpoint is committed
 	Transient     bool
+	Ordinary      bool // the guests run on after the cut, which may succeed where a barrier has not
 }
 
 // Park takes a final checkpoint of a cluster, stops it, and leaves it waiting. It stops the guests even if they have run
@@ -33,13 +35,17 @@ func (r *Runner) Park(ctx context.Context, order Parking, p Progress) (*api.Chec
 		return nil, err
 	}
 	req := &api.CheckpointRequest{Cluster: order.Cluster, ThenStop: true, Transient: order.Transient}
-	result, err := r.do(ctx, store.Checkpoint, order.Cluster, "", park{r.finalising(req, order.Deadline, p), order.Node})
+	f := r.finalising(req, order.Deadline, p)
+	if order.Ordinary {
+		f.obstacle = errors.New("a final checkpoint has exceeded a time limit")
+	}
+	result, err := r.do(ctx, store.Checkpoint, order.Cluster, "", park{f, order})
 	return result.GetCheckpoint(), err
 }
 
 type park struct {
 	*final
-	node string
+	order Parking
 }
 
 func (p park) plan(ctx context.Context) error {
@@ -47,7 +53,7 @@ func (p park) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.AtRest() || len(c.GuestsOn(p.node)) == 0 {
+	if c.AtRest() || !p.order.Needed(c) {
 		return fault.New(fault.Busy, "cluster %s has changed meanwhile", c.Name)
 	}
 	return p.final.plan(ctx)
@@ -64,7 +70,7 @@ func (p park) run(ctx context.Context) (*api.Event, error) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(p.Term.Context(), cancel)()
-	return result, p.stop(ctx, taken, store.Waiting{Checkpoint: taken.GetEpoch(), Node: p.node})
+	return result, p.stop(ctx, taken, store.Waiting{Checkpoint: taken.GetEpoch(), Node: p.order.Node})
 }
 
 // TierObstacle returns why a transient checkpoint of a cluster would not outlast its cordoned nodes, or nil.

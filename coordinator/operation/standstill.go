@@ -32,7 +32,7 @@ func (s *standstill) noting(p Progress) Progress {
 	return func(e *api.Event) {
 		at := position{e.GetStep(), e.GetNode(), e.GetGuest()}
 		s.mu.Lock()
-		if before, known := s.done[at]; s.timer != nil && (!known || e.GetDoneBytes() > before) {
+		if before, known := s.done[at]; s.timer != nil && (!known || e.GetDoneBytes() != before) {
 			s.done[at] = e.GetDoneBytes()
 			s.timer.Reset(standstillPatience)
 		}

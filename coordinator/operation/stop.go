@@ -58,6 +58,7 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.cluster.Waiting = s.waits
 	s.progress(&api.Event{Step: deploy.StepDestroy})
 	if err = failpoint.Inject(lasts, failpoint.CoordinatorAfterRecord); err == nil {
 		err = s.endGuests(lasts, s.leader.Incarnation(s.name, s.cluster.Epoch), s.cluster)
@@ -122,10 +123,12 @@ func settleStop(id string, state api.ClusterState, reason string) func(*store.Cl
 
 // endGuests ends the guests of a cluster on the nodes in its record and on every other live
 // node. The nodes of a job end its guests themselves, so for those it waits for no lost node, and calls no others.
+// The same goes for a cluster that is to wait, because other nodes may be shutting down, too.
 func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.Cluster) error {
 	var infos []*api.NodeInfo
 	var err error
-	if c.Job.ID == "" {
+	onlyOwn := c.Job.ID != "" || c.Waits()
+	if !onlyOwn {
 		infos, err = r.registered(ctx)
 	} else {
 		infos, err = r.leader.Registered(ctx, c.AssignedNodes())
@@ -137,10 +140,10 @@ func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.
 	targets, unknown := seen.Named(slices.Collect(maps.Values(c.Assignments)))
 	for _, v := range seen {
 		switch i := slices.Index(targets, v); {
-		case c.Job.ID != "" && i >= 0 && r.Nodes.Lost(v.Info.GetName()) != nil:
+		case onlyOwn && i >= 0 && r.Nodes.Lost(v.Info.GetName()) != nil:
 			unknown = errors.Join(unknown, fault.New(fault.Unavailable, "node %s %s", v.Info.GetName(), v.Silence()))
 			targets = slices.Delete(targets, i, i+1)
-		case c.Job.ID == "" && i < 0 && v.Alive:
+		case !onlyOwn && i < 0 && v.Alive:
 			targets = append(targets, v)
 		}
 	}

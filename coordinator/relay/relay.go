@@ -83,6 +83,10 @@ func (r *Relay) locate(ctx context.Context, target *api.AttachTarget) (*api.Node
 	if err != nil {
 		return nil, err
 	}
+	if rec.Waits() {
+		return nil, fault.WithHint(fault.New(fault.Unavailable, "cluster %s is waiting, because node %s has left",
+			cluster, rec.Waiting.Node), "fermata cluster show "+cluster+" says why it does not go on")
+	}
 	switch rec.State {
 	case api.ClusterState_CLUSTER_STATE_RUNNING:
 	case api.ClusterState_CLUSTER_STATE_STARTING:

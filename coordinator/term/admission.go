@@ -121,6 +121,14 @@ func (a *admission) Claimed(cluster string) string {
 	return ""
 }
 
+// Blocked reports whether an operation holds a cluster that would not give way to an operator's.
+func (a *admission) Blocked(cluster string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	holder := a.running[cluster]
+	return holder != nil && holder.GiveWay == nil
+}
+
 // Await waits until the operation with this ID has ended, if it holds the cluster. An empty ID never matches.
 func (a *admission) Await(ctx context.Context, cluster, id string) error {
 	a.mu.Lock()

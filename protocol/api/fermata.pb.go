@@ -3282,6 +3282,7 @@ type DrainedCluster struct {
 	Final         bool                   `protobuf:"varint,5,opt,name=final,proto3" json:"final,omitempty"`                                  // as in Checkpoint
 	NotFinal      string                 `protobuf:"bytes,6,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"`             // likewise; empty if another command has saved the cluster
 	NotDurable    bool                   `protobuf:"varint,7,opt,name=not_durable,json=notDurable,proto3" json:"not_durable,omitempty"`      // the checkpoint is only in the tiers so far
+	Left          string                 `protobuf:"bytes,8,opt,name=left,proto3" json:"left,omitempty"`                                     // why a drain with within_ms had nothing to save
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3363,6 +3364,13 @@ func (x *DrainedCluster) GetNotDurable() bool {
 		return x.NotDurable
 	}
 	return false
+}
+
+func (x *DrainedCluster) GetLeft() string {
+	if x != nil {
+		return x.Left
+	}
+	return ""
 }
 
 type ForgetNodeRequest struct {
@@ -13127,7 +13135,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x126\n" +
 	"\bclusters\x18\x02 \x03(\v2\x1a.fermata.v1.DrainedClusterR\bclusters\x120\n" +
 	"\x05parts\x18\x03 \x03(\v2\x1a.fermata.v1.DrainedClusterR\x05parts\x12\x1b\n" +
-	"\twithin_ms\x18\x04 \x01(\x04R\bwithinMs\"\xd1\x01\n" +
+	"\twithin_ms\x18\x04 \x01(\x04R\bwithinMs\"\xe5\x01\n" +
 	"\x0eDrainedCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12\x18\n" +
@@ -13136,7 +13144,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05final\x18\x05 \x01(\bR\x05final\x12\x1b\n" +
 	"\tnot_final\x18\x06 \x01(\tR\bnotFinal\x12\x1f\n" +
 	"\vnot_durable\x18\a \x01(\bR\n" +
-	"notDurable\"'\n" +
+	"notDurable\x12\x12\n" +
+	"\x04left\x18\b \x01(\tR\x04left\"'\n" +
 	"\x11ForgetNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
 	"\x0fForgetNodeReply\"\x17\n" +

@@ -82,6 +82,8 @@ type Result struct {
 	Status  int // of guests that have finished
 	// Interrupted reports whether the batch system has ended the attempt. It then decides whether the job goes on.
 	Interrupted bool
+	// Evicted reports whether the attempt has ended because one of its nodes leaves.
+	Evicted bool
 }
 
 const (

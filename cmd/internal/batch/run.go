@@ -136,6 +136,8 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 		return app.Status(result.Status)
 	case result.Outcome == attempt.Stuck:
 		r.env.Notice("this attempt has saved no work, so the job is not requeued")
+	case result.Evicted:
+		return r.resubmit(ctx)
 	case !result.Interrupted || r.requeuesAlways:
 		return r.pause(ctx)
 	}
@@ -144,7 +146,15 @@ func (r *runner) run(ctx context.Context, specFile string) (err error) {
 
 // pause ends a job that can go on later, and requeues it if that is wanted.
 func (r *runner) pause(ctx context.Context) error {
-	if r.atWalltime == atEnd || r.requeue == nil {
+	if r.atWalltime == atEnd {
+		return r.leave()
+	}
+	return r.resubmit(ctx)
+}
+
+// resubmit requeues the job, if its batch system can.
+func (r *runner) resubmit(ctx context.Context) error {
+	if r.requeue == nil {
 		return r.leave()
 	}
 	r.env.Notice("requeueing the job")

@@ -101,6 +101,8 @@ Give its ID to "fermata operations wait".`,
 			switch req.ThenStop = then == thenStop; {
 			case !req.ThenStop && then != thenRun:
 				return app.Usagef("--then %s: want %s or %s", then, thenRun, thenStop)
+			case req.ThenStop && !waits:
+				return app.Usagef("--then stop excludes --wait=false, because only its report says whether it was final")
 			case req.ThenStop && req.Cut != nil && req.GetCut() != api.CutOf(round.CutBarrier):
 				return app.Usagef("--then stop pauses all guests at once, so it excludes --cut %s", cut)
 			}

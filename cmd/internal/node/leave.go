@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
@@ -24,10 +25,12 @@ import (
 )
 
 const (
-	// leaderPatience is how long a node that leaves waits for a leader. It is longer than an election.
-	leaderPatience = 25 * time.Second
+	// leaderPatience is how long a node that leaves does without a leader. It is longer than an election.
+	leaderPatience = 30 * time.Second
 	// answerBudget is how long a coordinator may take to show that it leads.
 	answerBudget = 3 * time.Second
+	// silenceBudget is how long it may then be silent. It sends an event every second.
+	silenceBudget = 15 * time.Second
 	// lateReport is how long the report may take after the node's time is over.
 	lateReport  = 30 * time.Second
 	searchPause = time.Second
@@ -84,7 +87,7 @@ func (o *operator) leave(ctx context.Context, s self, deadline time.Time) error 
 		defer silent.Stop()
 		event, err = o.Follow(ctx, func(ctx context.Context) (events, error) {
 			stream, err := registry.Leave(ctx, &api.LeaveRequest{Node: s.name, WithinMs: millisUntil(deadline)})
-			return heard{stream, func() { silent.Stop(); led = time.Now() }}, err
+			return heard{stream, func() { silent.Reset(silenceBudget); led = time.Now() }}, err
 		})
 		if err != nil && errors.Is(context.Cause(ctx), errSilent) {
 			return errSilent
@@ -100,20 +103,24 @@ func (o *operator) leave(ctx context.Context, s self, deadline time.Time) error 
 	return cmp.Or(o.Print(view.OfDrain(event.GetDrain())), problemOf(event.GetDrain()))
 }
 
-var errSilent = fault.New(fault.Unavailable, "no answer within %s", answerBudget)
+var errSilent = fault.New(fault.Unavailable, "it does not answer")
 
-// heard is a stream that reports each event. A leader sends one at once.
+// heard is a stream that reports each event, and leaves out the leader's heartbeats.
 type heard struct {
 	events
 	note func()
 }
 
 func (h heard) Recv() (*api.Event, error) {
-	e, err := h.events.Recv()
-	if err == nil {
-		h.note()
+	for {
+		e, err := h.events.Recv()
+		if err != nil {
+			return nil, err
+		}
+		if h.note(); proto.Size(e) > 0 {
+			return e, nil
+		}
 	}
-	return e, err
 }
 
 func newReturnCommand(o *operator) *cobra.Command {
@@ -195,15 +202,19 @@ func readSelf(file string) (self, error) {
 func (s self) callLeader(ctx context.Context, giveUp func(error) bool, call func(api.RegistryClient) error) error {
 	return wait.Until(ctx, searchPause, func() (bool, error) {
 		var errs []error
+		hopeless := true
 		for _, addr := range s.coordinators {
-			switch err := s.call(addr, call); fault.ClassOf(err) {
+			err := s.call(addr, call)
+			switch fault.ClassOf(err) {
 			case fault.Unavailable, fault.Unknown, fault.Stale, fault.Deadline, fault.Aborted:
-				errs = append(errs, fmt.Errorf("coordinator %s: %w", addr, err))
+				hopeless = false
+			case fault.Invalid: // it may be a standby that is too old for the call
 			default:
 				return true, err
 			}
+			errs = append(errs, fmt.Errorf("coordinator %s: %w", addr, err))
 		}
-		if err := errors.Join(errs...); ctx.Err() != nil || giveUp(err) {
+		if err := errors.Join(errs...); hopeless || ctx.Err() != nil || giveUp(err) {
 			return true, err
 		}
 		return false, nil

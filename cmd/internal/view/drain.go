@@ -24,6 +24,7 @@ type Drained struct {
 	CheckpointID string `json:"checkpoint_id"`         // from which it was restarted, or with which it waits
 	Problem      string `json:"problem"`               // why it was neither moved nor saved
 	Waiting      string `json:"waiting,omitempty"`     // why it has not been restarted yet
+	Left         string `json:"left,omitempty"`        // why there was nothing to save
 	Final        bool   `json:"final"`                 // its guests have not run after that checkpoint
 	NotFinal     string `json:"not_final,omitempty"`   // why they may have
 	NotDurable   bool   `json:"not_durable,omitempty"` // the checkpoint is only in the tiers so far
@@ -41,9 +42,9 @@ func OfDrain(m *api.DrainReport) Drain {
 	d := Drain{Node: m.GetNode()}
 	d.Clusters = collect(m.GetClusters(), func(c *api.DrainedCluster) Drained {
 		return Drained{
-			Name: c.GetName(), Moved: c.GetProblem() == "" && c.GetWaiting() == "", CheckpointID: c.GetCheckpointId(),
+			Name: c.GetName(), Moved: c.GetProblem()+c.GetWaiting()+c.GetLeft() == "", CheckpointID: c.GetCheckpointId(),
 			Problem: c.GetProblem(), Waiting: c.GetWaiting(), Final: c.GetFinal(), NotFinal: c.GetNotFinal(),
-			NotDurable: c.GetNotDurable(),
+			NotDurable: c.GetNotDurable(), Left: c.GetLeft(),
 		}
 	}, func(c Drained) string { return c.Name })
 	for _, c := range m.GetParts() {
@@ -63,6 +64,9 @@ func (d Drain) WriteTable(w io.Writer) error {
 			notes.Add(c.Name, "waiting: "+c.Waiting)
 		}
 		rows.Add(c.Name, moved, c.CheckpointID, c.Problem)
+		if c.Left != "" {
+			notes.Add(c.Name, c.Left)
+		}
 		if c.NotDurable {
 			notes.Add(c.Name, "not durable: "+c.CheckpointID+" is only in the tiers until it has drained")
 		}
@@ -79,7 +83,7 @@ func (d Drain) WriteTable(w io.Writer) error {
 	} else {
 		err = rows.Write(w)
 	}
-	noted := func(c Drained) bool { return c.Waiting != "" || c.NotDurable || c.NotFinal != "" }
+	noted := func(c Drained) bool { return c.Waiting+c.Left+c.NotFinal != "" || c.NotDurable }
 	if err != nil || len(d.Parts) == 0 && !slices.ContainsFunc(d.Clusters, noted) {
 		return err
 	}
