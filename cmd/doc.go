@@ -3,7 +3,8 @@
 //
 // The commands, by what they work on:
 //
-//	cluster     clusters, checkpoints and nodes, through the coordinator
+//	cluster     clusters and checkpoints, through the coordinator
+//	node        nodes: lists, cordons, drains and shutdowns
 //	campaign    series of trials with faults, from one checkpoint
 //	repo        a repository, without a coordinator
 //	batch       batch jobs: hooks and job scripts
