@@ -178,8 +178,8 @@ func TestRenew_KeepsHolderAndHosts(t *testing.T) {
 	if got := after.NotAfter.Sub(before.NotAfter); got < 49*time.Hour || got > 51*time.Hour {
 		t.Errorf("the renewed certificate expires %s after the old one, want 50h", got)
 	}
-	if after.Peer != before.Peer || strings.Join(hostsOf(after.cert), " ") != "head.example 192.0.2.1" {
-		t.Errorf("renewed certificate is for %s with hosts %q, want %s with the same hosts", after.Peer, hostsOf(after.cert), before.Peer)
+	if after.Peer != before.Peer || strings.Join(HostsOf(after.cert), " ") != "head.example 192.0.2.1" {
+		t.Errorf("renewed certificate is for %s with hosts %q, want %s with the same hosts", after.Peer, HostsOf(after.cert), before.Peer)
 	}
 	if after.cert.PublicKey.(*ecdsa.PublicKey).Equal(before.cert.PublicKey) {
 		t.Error("the renewal kept the old key")

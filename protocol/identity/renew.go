@@ -83,11 +83,11 @@ func renew(caDir, certFile string, validity time.Duration, now time.Time) (Files
 	if validity == 0 {
 		validity = old.cert.NotAfter.Sub(old.cert.NotBefore) - backdate
 	}
-	return issue(caDir, Request{Role: old.Peer.Role, Name: old.Peer.Name, Hosts: hostsOf(old.cert), Validity: validity, Replace: true}, prefix, now)
+	return issue(caDir, Request{Role: old.Peer.Role, Name: old.Peer.Name, Hosts: HostsOf(old.cert), Validity: validity, Replace: true}, prefix, now)
 }
 
-// hostsOf returns the Hosts of the Request from which cert was issued.
-func hostsOf(cert *x509.Certificate) []string {
+// HostsOf returns the Hosts of the Request from which cert was issued.
+func HostsOf(cert *x509.Certificate) []string {
 	var hosts []string
 	for _, name := range cert.DNSNames {
 		if !strings.HasSuffix(name, "."+domain) {

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"fermata/cmd/internal/config"
@@ -35,11 +34,7 @@ func pageURL(ctx context.Context, f config.Coordinator, id *identity.Identity) (
 	listen, port, _ := net.SplitHostPort(f.Web.Listen) // it was resolved
 	advertised, _, _ := net.SplitHostPort(f.Advertise) // it may be missing
 	leaf := id.Leaf()
-	certified := slices.DeleteFunc(slices.Clone(leaf.DNSNames),
-		func(name string) bool { return name == identity.RoleCoordinator.HostName() })
-	for _, ip := range leaf.IPAddresses {
-		certified = append(certified, ip.String())
-	}
+	certified := identity.HostsOf(leaf)
 	for _, host := range append([]string{listen, advertised}, certified...) {
 		at := net.JoinHostPort(host, port)
 		if leaf.VerifyHostname(host) == nil && leadsTo(ctx, at, own) {

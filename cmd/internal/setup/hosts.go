@@ -65,11 +65,7 @@ func hostsIn(certificate []byte) []string {
 	if err != nil {
 		return nil
 	}
-	hosts := cert.DNSNames
-	for _, ip := range cert.IPAddresses {
-		hosts = append(hosts, ip.String())
-	}
-	return hosts
+	return identity.HostsOf(cert)
 }
 
 // lacking returns those of hosts for which a certificate is not valid.

@@ -21,8 +21,8 @@ func TestInit_CertifiesTheHostsOfThePage(t *testing.T) {
 	h.name, h.hosts = "fermata", []string{"Page.example.org."} // the name is reserved as a host
 	must(h.create(t.Context()))(t)
 	wantHosts(t, h.dir, coordinatorCert,
-		"127.0.0.1 192.0.2.1 ::1 coordinator.fermata head.example.org localhost page.example.org")
-	wantHosts(t, h.dir, "agent.crt", "agent.fermata")
+		"127.0.0.1 192.0.2.1 ::1 head.example.org localhost page.example.org")
+	wantHosts(t, h.dir, "agent.crt", "")
 }
 
 func TestJoin_RenewalOfAStandbyNamesTheHostsThatItLoses(t *testing.T) {
@@ -34,7 +34,7 @@ func TestJoin_RenewalOfAStandbyNamesTheHostsThatItLoses(t *testing.T) {
 	if r := must(j.join(bundleOf(t, b, "head2")))(t); len(r.Warnings) > 0 {
 		t.Errorf("warnings %q", r.Warnings)
 	}
-	wantHosts(t, j.dir, coordinatorCert, "127.0.0.1 192.0.2.2 ::1 coordinator.fermata head2 localhost page")
+	wantHosts(t, j.dir, coordinatorCert, "127.0.0.1 192.0.2.2 ::1 head2 localhost page")
 
 	r := must(j.join(bundleOf(t, bundler{dir: h.dir, standby: true}, "head2")))(t)
 	if len(r.Warnings) != 1 || !strings.HasSuffix(r.Warnings[0], "--host page,192.0.2.2") {
