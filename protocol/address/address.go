@@ -92,9 +92,11 @@ func Wildcard(addr string) bool {
 		return false
 	}
 	host, _, err := net.SplitHostPort(addr)
-	ip := net.ParseIP(host)
-	return err == nil && (host == "" || ip != nil && ip.IsUnspecified())
+	return err == nil && WildcardHost(host)
 }
+
+// WildcardHost is Wildcard for a host without a port.
+func WildcardHost(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
 func portOf(addr string) string {
 	_, port, _ := net.SplitHostPort(addr) // Check has accepted addr

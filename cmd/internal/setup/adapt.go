@@ -3,7 +3,6 @@ package setup
 import (
 	"fmt"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -50,12 +49,12 @@ func (t transfer) translate(key, value string) string {
 	case "metrics.listen", "web.listen":
 		host, port, err := net.SplitHostPort(value)
 		// A node on loopback shares this machine, and so its ports.
-		if err != nil || isWildcard(host) || isLoopback(host) && !isLoopback(t.node) {
+		if err != nil || address.WildcardHost(host) || isLoopback(host) && !isLoopback(t.node) {
 			return value
 		}
 		return listenAt(t.node, port)
 	case "forward_address": // these ports ask for no certificate, so never open them to another network
-		if isWildcard(value) || isLoopback(value) {
+		if address.WildcardHost(value) || isLoopback(value) {
 			return value
 		}
 		if value == t.head && isIP(t.node) {
@@ -83,8 +82,3 @@ func (t transfer) coordinators(all []string) []string {
 }
 
 func isIP(host string) bool { return net.ParseIP(host) != nil }
-
-func isWildcard(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "" || err == nil && ip.IsUnspecified()
-}
