@@ -53,16 +53,14 @@ const repositoryLooks = 5 * time.Second
 
 // watchRepository also runs on a standby, whose lost mount would otherwise show only when it has to lead.
 func (c *Coordinator) watchRepository(ctx context.Context) {
-	problem := ""
 	repowatch.Watch(ctx, c.archive.RecordPath(), repositoryLooks, func(s repowatch.Sight) {
-		switch c.repository.Store(&s); s.Problem {
-		case problem:
-		case "":
+		switch c.repository.Store(&s); {
+		case !s.Changed:
+		case s.Problem == "":
 			c.log.Info("the repository is back")
 		default:
 			c.log.Error("the repository is lost; guests keep running", "problem", s.Problem)
 		}
-		problem = s.Problem
 	})
 }
 

@@ -24,6 +24,8 @@ type Sight struct {
 	Problem               string    // why the repository cannot be used; the other fields are set if this is empty
 	Created               time.Time // of the repository
 	FreeBytes, TotalBytes uint64    // of its file system
+
+	Changed bool // Problem is not that of the look before, or, at first, not empty
 }
 
 // Watch looks again and again, with a pause in between, until ctx ends. record is the file that makes a directory a
@@ -33,7 +35,12 @@ func Watch(ctx context.Context, record string, pause time.Duration, report func(
 }
 
 // watch begins no look while another one hangs, because each would keep a thread.
-func watch(ctx context.Context, dir string, pause time.Duration, look func() Sight, report func(Sight)) {
+func watch(ctx context.Context, dir string, pause time.Duration, look func() Sight, tell func(Sight)) {
+	problem := ""
+	report := func(s Sight) {
+		s.Changed, problem = s.Problem != problem, s.Problem
+		tell(s)
+	}
 	for rest := time.Duration(0); wait.For(ctx, rest) == nil; rest = pause {
 		answer := make(chan Sight, 1)
 		go func() { answer <- look() }() // its system calls cannot be cancelled, so nobody waits for its end

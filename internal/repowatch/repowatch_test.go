@@ -35,7 +35,7 @@ func TestWatch_ReportsAHangAndItsEnd(t *testing.T) {
 			return <-answers
 		}
 		go watch(ctx, "/repo", time.Second, hang, func(s Sight) { seen <- s })
-		if got := <-seen; !strings.Contains(got.Problem, "/repo has not answered") {
+		if got := <-seen; !strings.Contains(got.Problem, "/repo has not answered") || !got.Changed {
 			t.Errorf("while it hangs: %+v", got)
 		}
 		time.Sleep(time.Hour)
@@ -43,8 +43,12 @@ func TestWatch_ReportsAHangAndItsEnd(t *testing.T) {
 			t.Errorf("%d looks hang, want one", len(looks))
 		}
 		answers <- Sight{TotalBytes: 1}
-		if got := <-seen; got.Problem != "" {
+		if got := <-seen; got.Problem != "" || !got.Changed {
 			t.Errorf("after the hang: %+v", got)
+		}
+		answers <- Sight{TotalBytes: 2}
+		if got := <-seen; got.Changed {
+			t.Errorf("with the same problem as before: %+v", got)
 		}
 		cancel()
 	})

@@ -92,10 +92,10 @@ func (r *Repository) Watch(ctx context.Context, changed func()) {
 		return
 	}
 	repowatch.Watch(ctx, open.RecordPath(), lookEvery, func(s repowatch.Sight) {
-		switch s.Problem {
-		case r.Problem():
+		switch {
+		case !s.Changed:
 			return
-		case "":
+		case s.Problem == "":
 			r.opened(open)
 			r.cfg.Log.Info("the repository is back", "repository", r.cfg.Repository.Dir)
 		default:
