@@ -30,7 +30,9 @@ const (
 
 // tendTiers begins the transient checkpoints of a cluster, and drains one if that cannot wait for the schedule. It
 // returns when to look again, or zero if the schedule decides.
-func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedule, now time.Time) (time.Time, error) {
+func (w *watch) tendTiers(
+	ctx context.Context, c store.Cluster, plan spec.Schedule, finished bool, now time.Time,
+) (time.Time, error) {
 	if plan.Transient != spec.Never {
 		w.mu.Lock()
 		w.begin(w.cluster, transientDuty, false)
@@ -46,7 +48,7 @@ func (w *watch) tendTiers(ctx context.Context, c store.Cluster, plan spec.Schedu
 	}
 	leaves := len(c.Tier.Partners) > 0 && c.AtRest() && w.Term.Claimed(w.cluster) == ""
 	// The nodes of a cluster that has finished may soon be switched off. A job decides itself what it needs.
-	urgent := len(c.Tier.Kept) > 0 && (c.Tier.Urgent || c.Job.ID == "" && w.finished(c))
+	urgent := len(c.Tier.Kept) > 0 && (c.Tier.Urgent || c.Job.ID == "" && finished)
 	if !leaves && c.Tier.Draining.Epoch == 0 && !urgent {
 		return time.Time{}, nil
 	}

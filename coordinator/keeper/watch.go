@@ -64,7 +64,8 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 	if w.trouble = err; err != nil {
 		return now.Add(idle), nil
 	}
-	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !w.finished(c) {
+	finished := w.finished(c)
+	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !finished {
 		if w.trouble = w.undeleted; c.Checkpoints.Failures > 0 {
 			w.trouble = errors.New(c.Checkpoints.Reason)
 		}
@@ -77,11 +78,11 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 			return next, err
 		}
 	}
-	if next, err := w.tendTiers(ctx, c, plan, now); !next.IsZero() {
+	if next, err := w.tendTiers(ctx, c, plan, finished, now); !next.IsZero() {
 		return next, err
 	}
 	every := schedule.IntervalOf(plan, c, now)
-	if w.finished(c) {
+	if finished {
 		if err := w.forgive(ctx, c); err != nil {
 			return next, err
 		}
