@@ -128,7 +128,7 @@ func TestBranch_ThatFailsLeavesNothing(t *testing.T) {
 	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	from := c.taken("web", 1)[0]
-	l.agents["n2"].Inject(coordinatortest.Create, coordinatortest.Refuse(fault.NoSpace, "no room"))
+	l.refuseAt(coordinatortest.Create, fault.NoSpace, "no room", "n1", "n2")
 	_, err := c.branch(from, "trial")
 	wantFault(t, err, fault.NoSpace, "no room")
 	_, err = c.GetCluster(t.Context(), &api.GetClusterRequest{Name: "trial"})

@@ -85,7 +85,8 @@ func TestStart_FailureLeavesNothing(t *testing.T) {
 			c := l.ready(0)
 			c.create("web", "a", "b")
 			l.agents["n2"].Inject(tc.call, tc.fault)
-			_, err := c.startCluster("web")
+			on := map[string]string{"b": "n2"} // or n1 would take it
+			_, err := follow(c.StartCluster(t.Context(), &api.StartClusterRequest{Name: "web", On: on}))
 			wantFault(t, err, tc.class, tc.texts...)
 			if guests := l.guests("web"); len(guests) != 0 {
 				t.Errorf("guests %v are left, want none", guests)

@@ -15,9 +15,13 @@ import (
 
 // refuse makes nodes refuse more checks than any test asks for.
 func (l *rig) refuse(class fault.Class, reason string, nodes ...string) {
+	l.refuseAt(coordinatortest.Check, class, reason, nodes...)
+}
+
+func (l *rig) refuseAt(call coordinatortest.Call, class fault.Class, reason string, nodes ...string) {
 	for _, node := range nodes {
 		for range 20 {
-			l.agents[node].Inject(coordinatortest.Check, coordinatortest.Refuse(class, reason))
+			l.agents[node].Inject(call, coordinatortest.Refuse(class, reason))
 		}
 	}
 }

@@ -376,7 +376,7 @@ func TestRestart_AgentRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.agents["n2"].Inject(tc.call, tc.fault)
-			_, err := c.restart(&api.RestartRequest{Cluster: "web"})
+			_, err := c.restart(&api.RestartRequest{Cluster: "web", On: map[string]string{"b": "n2"}})
 			wantFault(t, err, tc.class, "node n2", tc.text)
 			if guests := l.guests("web"); len(guests) != 0 {
 				t.Errorf("guests %v are left, want none", guests)

@@ -78,6 +78,8 @@ type Agent struct {
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 	amend       func(*api.NodeInfo)          // see Amend; guarded by mu
 	vendor      string                       // see SetCPUVendor; guarded by mu
+	tier        *api.NodeTier                // see UseTier; guarded by mu
+	parts       []*api.ListedPart            // in that tier; guarded by mu
 }
 
 // cluster is the agent's state of one cluster.
@@ -163,6 +165,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	server := grpc.NewServer(opts...)
 	api.RegisterNodeServer(server, a)
+	api.RegisterTierServer(server, tierServer{agent: a})
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(lis) }()
 	err = a.register(ctx)
@@ -453,6 +456,7 @@ func (a *Agent) info() *api.NodeInfo {
 	defer a.mu.Unlock()
 	info := &api.NodeInfo{
 		Features: features(), Jobs: slices.Clone(a.jobs), JobMemoryBytes: maps.Clone(a.jobMemory),
+		Tier: proto.CloneOf(a.tier),
 		Name: a.cfg.Name, Address: a.address, FabricAddress: "127.0.0.1:1", MemoryBytes: a.cfg.MemoryBytes,
 		MemoryFreeBytes: a.cfg.MemoryBytes - a.used(), Cpus: 8, QemuVersion: "7.2.22", Kernel: "6.18",
 		Version: "test", Incarnation: fmt.Sprintf("%s-%d", a.cfg.Name, a.incarnation), QemuSupport: a.cfg.Support,

@@ -84,6 +84,7 @@ func (a *Agent) PersistRound(in *api.PersistRoundRequest, stream grpc.ServerStre
 		if err := proto.Unmarshal(payload, image); err != nil {
 			return err
 		}
+		a.keepPart(in.GetRound(), image)
 		return stream.Send(&api.PersistRoundUpdate{DoneBytes: total, TotalBytes: total, Image: image})
 	})
 }

@@ -160,10 +160,20 @@ func (d *Deployer) Status(ctx context.Context, n Node) (*api.NodeInfo, error) {
 	return info, nil
 }
 
+// CreateError is the error of the first node that could not create its guests.
+type CreateError struct {
+	Part  int // index among the parts
+	cause error
+}
+
+func (e *CreateError) Error() string { return e.cause.Error() }
+
+func (e *CreateError) Unwrap() error { return e.cause }
+
 // Create creates the guests of every part, paused. The first failure cancels the work of
 // the other nodes. progress may be called concurrently.
 //
-// On error some nodes may have guests, which the caller must destroy.
+// On error (a *CreateError) some nodes may have guests, which the caller must destroy.
 func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, progress func(*api.Event)) (Made, error) {
 	made := make([]Made, len(parts))
 	var shared sharing.Check
@@ -171,10 +181,14 @@ func (d *Deployer) Create(ctx context.Context, inc Incarnation, parts []Part, pr
 	g, gctx := errgroup.WithContext(ctx)
 	for i, p := range parts {
 		g.Go(func() error {
-			return d.timed(inc, p.Node, StepCreate, func() (err error) {
+			err := d.timed(inc, p.Node, StepCreate, func() (err error) {
 				made[i], err = d.createOn(gctx, inc, p, peersOf(p.Node, parts), &shared, progress)
 				return err
 			})
+			if err != nil {
+				return &CreateError{Part: i, cause: err}
+			}
+			return nil
 		})
 	}
 	if err := g.Wait(); err != nil {

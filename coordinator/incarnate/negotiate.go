@@ -18,48 +18,94 @@ const (
 	// maxPlans bounds the plans that are checked for one checkpoint. If the fault lies with the specification, every
 	// node of the site would refuse.
 	maxPlans = 16
+	// maxCreations bounds the plans whose guests are created. Each may load all their memory.
+	maxCreations = 4
 	// maxNamed bounds the nodes that are named for one reason.
 	maxNamed = 32
 	// maxReasons bounds the reasons of all nodes, in bytes. The API cuts an error off after 2 KiB.
 	maxReasons = 1700
 )
 
+// Planner returns a plan for the same guests, which avoids what nodes have refused if it can.
+type Planner func(context.Context, assign.Refusals) (*Plan, error)
+
 // Negotiate is Check, but if nodes refuse their parts, it checks the plans that another returns. It ends when a plan is
 // accepted, or would offer a node what that has refused. On success the accepted plan is the latest one, and its Notes
 // say why the others were not.
 //
 // On error: the class is corrupt if the checkpoint is damaged, and otherwise that of the first check.
-func (r *Raise) Negotiate(ctx context.Context, plan *Plan, another func(assign.Refusals) (*Plan, error)) error {
-	n := negotiation{refused: assign.Refusals{}}
-	for plans := 1; ; plans++ {
+func (r *Raise) Negotiate(ctx context.Context, plan *Plan, another Planner) error {
+	_, err := r.negotiate(ctx, &negotiation{another: another, refused: assign.Refusals{}}, plan)
+	return err
+}
+
+func (r *Raise) negotiate(ctx context.Context, n *negotiation, plan *Plan) (*Plan, error) {
+	for {
 		err := r.Check(ctx, *plan)
 		if err == nil {
-			if plans > 1 {
+			if n.plans > 0 {
 				r.Logger.Warn("guests were placed again", "cluster", r.Into, "refusals", n.summary("; "))
 			}
-			return nil
+			return plan, nil
 		}
 		own := r.refusals(ctx, *plan, err)
 		if ctx.Err() != nil || own == nil {
-			return n.endedBy(err)
+			return nil, n.endedBy(err)
 		}
-		if n.first == nil {
-			n.first = err
+		if n.add(plan.Parts, own, err); n.plans >= maxPlans {
+			return nil, n.givenUp()
 		}
-		if n.add(plan.Parts, own); plans == maxPlans {
-			return n.failure(fmt.Sprintf("gave up after %d placements; name other nodes, or cordon these", plans))
+		if plan, err = n.next(ctx); err != nil {
+			return nil, err
 		}
-		if plan, err = another(n.refused); err != nil {
-			return n.endedBy(err)
-		}
-		if slices.ContainsFunc(plan.Parts, n.refused.Covers) {
-			if plans == 1 {
-				return n.first
-			}
-			return n.failure("no other node can take these guests")
-		}
-		plan.Notes = append(plan.Notes, "guests were placed again: "+n.summary("; "))
 	}
+}
+
+// Insist is Run, but if a node refuses to create its guests, it ends all guests of the attempt, and runs a plan that it
+// negotiates. That does not count as a further automatic restart.
+//
+// On error: if it finds no such plan, the class is as for Negotiate.
+func (r *Raise) Insist(ctx context.Context, plan *Plan, another Planner) (Result, error) {
+	n := &negotiation{another: another, refused: assign.Refusals{}}
+	for creations := 1; ; creations++ {
+		up, err := r.Run(ctx, *plan)
+		if r.Replaces() && r.phase == Touched { // as in Run
+			ctx = r.Term.Context()
+		}
+		own := r.creationRefusal(ctx, *plan, err)
+		// In a rollback, the node may also have old guests, which must not run beside their successors.
+		if own == nil || r.Discard(*plan) != nil {
+			return up, err
+		}
+		if n.add(plan.Parts, own, err); creations == maxCreations {
+			return Result{}, n.givenUp()
+		}
+		if plan, err = n.next(ctx); err == nil {
+			plan, err = r.negotiate(ctx, n, plan)
+		}
+		if err != nil {
+			return Result{}, err
+		}
+	}
+}
+
+// creationRefusal is like refusals, for the error of Run. A node that is silent may have created its guests.
+func (r *Raise) creationRefusal(ctx context.Context, plan Plan, err error) (own []error) {
+	var create *deploy.CreateError
+	if ctx.Err() != nil || !errors.As(err, &create) {
+		return nil
+	}
+	switch fault.ClassOf(create) {
+	case fault.Unknown, fault.Stale, fault.Corrupt:
+		return nil
+	case fault.Unavailable:
+		if _, silent := r.Deployer.Status(ctx, plan.Parts[create.Part].Node); silent != nil {
+			return nil
+		}
+	}
+	own = make([]error, len(plan.Parts))
+	own[create.Part] = create
+	return own
 }
 
 // refusals returns the errors of a check that may concern only the nodes that have returned them, in the order of the
@@ -101,8 +147,10 @@ func (r *Raise) strands(ctx context.Context, node deploy.Node) bool {
 
 // negotiation holds what the nodes have answered so far.
 type negotiation struct {
+	another Planner
 	refused assign.Refusals
-	first   error // of the first check
+	plans   int   // that have been refused
+	first   error // of the first of them
 	reasons []*reason
 }
 
@@ -113,8 +161,11 @@ type reason struct {
 	nodes   []string
 }
 
-// add notes the parts whose error is not nil as refused.
-func (n *negotiation) add(parts []deploy.Part, errs []error) {
+// add notes a plan that has failed with the error all. The parts whose own error is not nil have been refused.
+func (n *negotiation) add(parts []deploy.Part, errs []error, all error) {
+	if n.plans++; n.first == nil {
+		n.first = all
+	}
 	for i, err := range errs {
 		if err == nil {
 			continue
@@ -129,6 +180,25 @@ func (n *negotiation) add(parts []deploy.Part, errs []error) {
 			n.reasons[at].nodes = append(n.reasons[at].nodes, node)
 		}
 	}
+}
+
+// next returns a plan that offers no node what that has refused.
+func (n *negotiation) next(ctx context.Context) (*Plan, error) {
+	plan, err := n.another(ctx, n.refused)
+	switch {
+	case err != nil:
+		return nil, n.endedBy(err)
+	case !slices.ContainsFunc(plan.Parts, n.refused.Covers):
+		plan.Notes = append(plan.Notes, "guests were placed again: "+n.summary("; "))
+		return plan, nil
+	case n.plans == 1:
+		return nil, n.first
+	}
+	return nil, n.failure("no other node can take these guests")
+}
+
+func (n *negotiation) givenUp() error {
+	return n.failure(fmt.Sprintf("gave up after %d placements; name other nodes, or cordon these", n.plans))
 }
 
 // summary gives each reason once, with its nodes.
@@ -154,7 +224,7 @@ func (n *negotiation) endedBy(err error) error {
 	return n.failure("with other nodes: " + text.OneLine(err))
 }
 
-// failure returns an error with all reasons and a last line. It wraps that of the first check.
+// failure returns an error with all reasons and a last line. It wraps that of the first plan.
 func (n *negotiation) failure(last string) error {
 	return &refusedError{text: n.summary("\n") + "\n" + last, first: n.first}
 }

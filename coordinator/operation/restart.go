@@ -30,7 +30,7 @@ type restart struct {
 	begun   time.Time
 	stays   bool // guests that run stay on their nodes; see place
 
-	refused assign.Refusals // set while negotiate runs
+	refused assign.Refusals // set while a planner runs
 	source  *source         // set by plan
 }
 
@@ -167,7 +167,7 @@ func (r *restart) next(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if src, err = r.negotiate(ctx, from, src); err != nil {
+		if src, err = r.negotiate(ctx, src); err != nil {
 			return fmt.Errorf("restart from %s: %w", from, err)
 		}
 		r.source = src
@@ -176,16 +176,23 @@ func (r *restart) next(ctx context.Context) error {
 }
 
 // negotiate returns src if its nodes accept it, or else a plan for the same checkpoint that other nodes accept.
-func (r *restart) negotiate(ctx context.Context, from manifest.Round, src *source) (*source, error) {
-	defer func() { r.refused = nil }() // another checkpoint may need less
-	err := r.up.Negotiate(ctx, &src.Plan, func(refused assign.Refusals) (_ *incarnate.Plan, err error) {
+func (r *restart) negotiate(ctx context.Context, src *source) (*source, error) {
+	err := r.up.Negotiate(ctx, &src.Plan, r.planner(&src))
+	return src, err
+}
+
+// planner makes further plans for the checkpoint of *latest, and keeps each of them there.
+func (r *restart) planner(latest **source) incarnate.Planner {
+	return func(ctx context.Context, refused assign.Refusals) (*incarnate.Plan, error) {
 		r.refused = refused
-		if src, err = r.inspect(ctx, from); err != nil {
+		defer func() { r.refused = nil }() // another checkpoint may need less
+		src, err := r.inspect(ctx, (*latest).From)
+		if err != nil {
 			return nil, err
 		}
+		*latest = src
 		return &src.Plan, nil
-	})
-	return src, err
+	}
 }
 
 // checkIdle refuses a running cluster unless the request is a rollback. It relies on the
@@ -251,20 +258,20 @@ func (r *restart) restore(ctx context.Context) (*api.RestartReport, error) {
 // try restarts from one checkpoint. After an error of class corrupt, no guest of the
 // attempt remains, and the next checkpoint may be tried.
 func (r *restart) try(ctx context.Context) (*api.RestartReport, error) {
-	src := r.source
-	if err := r.prepareRecord(ctx, src); err != nil {
+	if err := r.prepareRecord(ctx, r.source); err != nil {
 		return nil, err
 	}
-	up, err := r.up.Run(ctx, src.Plan)
+	up, err := r.up.Insist(ctx, &r.source.Plan, r.planner(&r.source))
 	for n := 1; n < maxRaises && r.worthRepeating(err); n++ {
-		again, lookErr := r.lookAgain(src.From)
+		again, lookErr := r.lookAgain(r.source.From)
 		if lookErr != nil {
 			return nil, errors.Join(err, lookErr)
 		}
-		r.Logger.Warn("restarting again, because the old guests have already been ended", "cluster", r.cluster, "checkpoint", src.From.String(), "error", err)
-		src, r.source = again, again
-		up, err = r.up.Run(r.Term.Context(), src.Plan)
+		r.Logger.Warn("restarting again, because the old guests have already been ended", "cluster", r.cluster, "checkpoint", again.From.String(), "error", err)
+		r.source = again
+		up, err = r.up.Insist(r.Term.Context(), &again.Plan, r.planner(&r.source))
 	}
+	src := r.source
 	if err != nil {
 		err = fmt.Errorf("restart from %s: %w", src.From, err)
 		if fault.ClassOf(err) == fault.Corrupt {
@@ -307,7 +314,7 @@ func (r *restart) lookAgain(from manifest.Round) (*source, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckBudget)
 	defer cancel()
-	if accepted, err := r.negotiate(ctx, from, src); err == nil {
+	if accepted, err := r.negotiate(ctx, src); err == nil {
 		return accepted, nil
 	}
 	return src, nil // nothing is left to lose, and the attempt reports the obstacle

@@ -101,11 +101,13 @@ func (r *restart) planFor(
 }
 
 // place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
-// QEMUs. It does so even if a node has refused them, and then fails. limits hold in either case.
+// QEMUs. It does so even if a node has refused them, and then fails, unless they have been ended already. limits hold in
+// either case.
 func (r *restart) place(s *spec.Spec, limits assign.Wishes) (assign.Layout, error) {
 	wishes, here := limits, limits
 	wishes.On, wishes.Nodes, wishes.Refused = r.req.GetOn(), r.req.GetNodes(), r.refused
-	if r.stays && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
+	ended := len(r.refused) > 0 && r.up.Phase() == incarnate.Touched
+	if r.stays && !ended && r.up.MayBeLazy() && len(wishes.On) == 0 && len(wishes.Nodes) == 0 {
 		here.On = map[string]string{}
 		for _, v := range r.up.Seen {
 			for _, g := range (inventory.Nodes{v}).Guests(r.cluster) {

@@ -25,7 +25,8 @@ type start struct {
 	up      *incarnate.Raise
 	begun   time.Time
 
-	target incarnate.Plan // set by plan
+	target incarnate.Plan    // set by plan
+	place  incarnate.Planner // changes target; set by plan
 }
 
 // Start boots every guest of a cluster afresh. It first drains the last work of the guests before them.
@@ -116,18 +117,18 @@ func (s *start) choose(ctx context.Context) error {
 		}
 		guests.AddStandardDevices()
 	}
-	place := func(refused assign.Refusals) (_ *incarnate.Plan, err error) {
+	s.place = func(ctx context.Context, refused assign.Refusals) (_ *incarnate.Plan, err error) {
 		wishes.Refused = refused
 		if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {
 			return nil, err
 		}
 		return &s.target, s.findImages(ctx)
 	}
-	first, err := place(nil)
+	first, err := s.place(ctx, nil)
 	if err != nil {
 		return err
 	}
-	return s.up.Negotiate(ctx, first, place)
+	return s.up.Negotiate(ctx, first, s.place)
 }
 
 // refuseStarted refuses to start a cluster that has already been started.
@@ -157,7 +158,7 @@ func (r *Runner) refuseStarted(ctx context.Context, c store.Cluster) error {
 }
 
 func (s *start) run(ctx context.Context) (*api.Event, error) {
-	_, err := s.up.Run(ctx, s.target)
+	_, err := s.up.Insist(ctx, &s.target, s.place)
 	if err == nil {
 		err = s.up.Succeed()
 	}
