@@ -154,7 +154,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: The leader's work "{{ $labels.duty }}" keeps failing.
+          summary: The leader's work "{{ $labels.duty }}" keeps failing, or hangs.
           runbook: docs/alerts.md#fermatadutyfailing
 
       - alert: FermataCertificateExpiring

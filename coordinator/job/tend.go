@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
@@ -44,10 +45,10 @@ func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err er
 	case !c.AtRest(), broken && j.nodesAreBack(c):
 		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
 	case c.Job.Void:
-		if err := j.discard(ctx, c); err == nil || errors.Is(err, store.ErrNotFound) {
+		if err = j.discard(ctx, c); err == nil || errors.Is(err, store.ErrNotFound) {
 			return now, err
 		}
-		return now.Add(deleteRetry), nil // the history has the error
+		return now.Add(deleteRetry), duty.Lasting(err)
 	}
 	pause, err := j.expire(ctx, c)
 	if broken {

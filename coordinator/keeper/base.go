@@ -15,7 +15,7 @@ import (
 const baseEvery = 5 * time.Second
 
 // baseDuty is the further duty for a cluster that has something in the tiers. The watch begins it.
-var baseDuty = role{"bases of transient checkpoints", turnRetry,
+var baseDuty = role{"bases of transient checkpoints", turnRetry, duty.Brief,
 	func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		bases := &tiers.BaseWatch{Tiers: k.Tiers}
 		return func(ctx context.Context) (next time.Time, err error) {

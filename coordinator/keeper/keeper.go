@@ -87,12 +87,15 @@ type Keeper struct {
 
 // role is one kind of duty for a cluster.
 type role struct {
-	name  string
-	retry time.Duration // pause after an error
+	name     string
+	retry    time.Duration // pause after an error
+	patience time.Duration // see duty.Duty
 	// begin returns a function that does one thing that is due, and returns when to call it again. One
 	// goroutine uses it.
-	begin func(k *Keeper, cluster string) func(context.Context) (next time.Time, err error)
+	begin func(k *Keeper, cluster string) step
 }
+
+type step = func(context.Context) (next time.Time, err error)
 
 const (
 	checkpointDuty = "checkpoints"
@@ -100,16 +103,16 @@ const (
 )
 
 var duties = []role{
-	{checkpointDuty, turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	{checkpointDuty, turnRetry, duty.Lengthy, func(k *Keeper, cluster string) step {
 		return (&watch{Keeper: k, cluster: cluster}).do
 	}},
-	{recoveryDuty, time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+	{recoveryDuty, time.Second, duty.Lengthy, func(k *Keeper, cluster string) step {
 		return (&supervisor{Keeper: k, cluster: cluster}).look
 	}},
 }
 
 // jobDuty is the further duty for the cluster of a batch job.
-var jobDuty = role{"job", time.Second, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+var jobDuty = role{"job", time.Second, duty.Lengthy, func(k *Keeper, cluster string) step {
 	return func(ctx context.Context) (time.Time, error) { return k.Jobs.Tend(ctx, cluster) }
 }}
 
@@ -241,6 +244,7 @@ func (k *Keeper) serve(d role, at post, waker chan struct{}) {
 	}
 	k.Term.Duties.Serve(k.ctx, duty.Duty{
 		Name: d.name, Do: do, Retry: d.retry, Wake: waker, Clock: k.Clock, Log: k.Logger.With("cluster", at.cluster),
+		Patience: d.patience,
 	})
 }
 

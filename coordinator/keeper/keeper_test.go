@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -30,12 +31,14 @@ type rig struct {
 	store *memstore.Store
 	fence store.Fence
 	clock *clockwork.FakeClock
+	term  *term.Term
 
 	mu      sync.Mutex
 	refuse  error // answer to the next calls; nil: success
 	takes   bool  // calls that take a checkpoint succeed nevertheless
 	taken   int   // checkpoints
 	deleted int   // calls that delete old ones
+	hangs   bool  // calls that take a checkpoint do not end
 	waits   int   // calls that were refused because their turn had not come
 }
 
@@ -49,6 +52,7 @@ func newRig(t *testing.T, schedule string) *rig {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	tm := term.New(ctx, s, b.fence)
+	b.term = tm
 	t.Cleanup(func() {
 		cancel()
 		tm.Close()
@@ -80,8 +84,15 @@ func (b *rig) answer(done *int) error {
 }
 
 func (b *rig) TakeAutomatic(ctx context.Context, cluster string) error {
+	b.mu.Lock()
+	hangs := b.hangs
+	b.mu.Unlock()
 	if err := b.answer(&b.taken); err != nil {
 		return err
+	}
+	if hangs {
+		<-ctx.Done()
+		return ctx.Err()
 	}
 	return b.store.UpdateCluster(ctx, b.fence, cluster, func(c *store.Cluster) error {
 		c.Checkpoints = c.Checkpoints.Taken(b.clock.Now(), time.Second)
@@ -158,4 +169,26 @@ func TestKeeper_ShowsThatOldCheckpointsRemain(t *testing.T) {
 	})
 	b.set(nil)
 	b.until("old checkpoints are deleted", time.Minute, func() bool { return b.deleted > 0 })
+}
+
+func TestKeeper_TellsASlowCheckpointFromOneThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newRig(t, "{every: 2h}")
+		b.until("a checkpoint", time.Minute, func() bool { return b.taken > 0 })
+		synctest.Wait()
+		b.mu.Lock()
+		b.hangs, b.taken = true, 0
+		b.mu.Unlock()
+		b.until("the next one", time.Minute, func() bool { return b.taken > 0 })
+		for _, want := range []string{"", "checkpoints"} {
+			time.Sleep(13 * time.Hour)
+			failing := ""
+			for _, s := range b.term.Duties.States() {
+				failing += strings.Repeat(s.Name, s.Failing)
+			}
+			if failing != want {
+				t.Errorf("failing duties: %q, want %q", failing, want)
+			}
+		}
+	})
 }

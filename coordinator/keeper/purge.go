@@ -28,5 +28,7 @@ func (k *Keeper) WatchPurge(age time.Duration, a *archive.Archive) {
 		}
 		return k.Clock.Now().Add(pause), nil
 	}
-	k.serveSite(duty.Duty{Name: "purge warnings", Do: look, Retry: min(pause, idle), Clock: k.Clock})
+	k.serveSite(duty.Duty{
+		Name: "purge warnings", Do: look, Retry: min(pause, idle), Clock: k.Clock, Patience: duty.Lengthy,
+	})
 }

@@ -65,7 +65,7 @@ func (k *Keeper) Verify(v Verification, a *archive.Archive) {
 		}
 		return next, err
 	}
-	k.serveSite(duty.Duty{Name: "verification", Do: verify, Clock: k.Clock})
+	k.serveSite(duty.Duty{Name: "verification", Do: verify, Clock: k.Clock, Patience: max(v.Every, duty.Lengthy)})
 }
 
 func (k *Keeper) scrub(a *archive.Archive, part, parts int) error {

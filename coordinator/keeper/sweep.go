@@ -47,7 +47,7 @@ func (k *Keeper) Sweep(a *archive.Archive) {
 		}
 		return time.Now().Add(min(sweepRest*worked, idle)), err
 	}
-	k.serveSite(duty.Duty{Name: "sweep", Await: garbage, Do: sweep, Retry: turnRetry})
+	k.serveSite(duty.Duty{Name: "sweep", Await: garbage, Do: sweep, Retry: turnRetry, Patience: duty.Lengthy})
 }
 
 // keepApart waits until nothing uses packs, and keeps it so until end is called, if the rounds of some agent would fail

@@ -26,7 +26,7 @@ type Transients interface {
 
 // transientDuty is the further duty for a cluster with transient checkpoints. The watch begins it. It has a goroutine
 // of its own because the watch waits for the repository, which may hang.
-var transientDuty = role{"transient checkpoints", time.Second,
+var transientDuty = role{"transient checkpoints", time.Second, duty.Lengthy,
 	func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
 		return (&protector{Keeper: k, cluster: cluster}).look
 	}}

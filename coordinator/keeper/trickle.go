@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 )
@@ -15,7 +16,7 @@ type Trickles interface {
 }
 
 // trickleDuty is the further duty for a cluster whose memory is stored ahead.
-var trickleDuty = role{"trickle", turnRetry, func(k *Keeper, cluster string) func(context.Context) (time.Time, error) {
+var trickleDuty = role{"trickle", turnRetry, duty.Lengthy, func(k *Keeper, cluster string) step {
 	tend := k.Trickles.For(cluster)
 	return func(ctx context.Context) (time.Time, error) {
 		next, err := tend(ctx)

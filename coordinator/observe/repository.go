@@ -68,7 +68,9 @@ func (r *repository) watch(ctx context.Context, l Leader, log hclog.Logger) {
 	var others sync.WaitGroup
 	defer others.Wait()
 	others.Go(func() { r.recall(ctx, l.History) })
-	l.duties().Serve(ctx, duty.Duty{Name: "count of packs", Do: r.count(l.Archive), Retry: lookEvery, Log: log})
+	l.duties().Serve(ctx, duty.Duty{
+		Name: "count of packs", Do: r.count(l.Archive), Retry: lookEvery, Log: log, Patience: duty.Lengthy,
+	})
 }
 
 // recall finds the verifications of earlier leaders.

@@ -3,8 +3,10 @@
 package duty
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -19,6 +21,14 @@ import (
 // ErrDone ends a duty that has nothing left to do.
 var ErrDone = errors.New("the duty is done")
 
+// How long an attempt may take before it counts as hanging.
+const (
+	// Brief is for work that asks only the store or a directory.
+	Brief = 5 * time.Minute
+	// Lengthy is for work that moves data, or waits for other work that does. A round may store for as long.
+	Lengthy = 24 * time.Hour
+)
+
 // Duty is one kind of work. Several may share a name, such as those of different clusters.
 type Duty struct {
 	Name string
@@ -26,6 +36,8 @@ type Duty struct {
 	Do    func(context.Context) (next time.Time, err error)
 	Retry time.Duration // the shortest pause after an error
 	Log   hclog.Logger
+
+	Patience time.Duration // after which a call of Do counts as failing, although it goes on; default: Brief
 
 	Wake  <-chan struct{}       // optional: ends a pause, unless that follows an error
 	Await func(context.Context) // optional: returns when there is work, or the context has ended
@@ -43,6 +55,8 @@ func Lasting(err error) error {
 
 type lasting struct{ error }
 
+func (l lasting) Unwrap() error { return l.error }
+
 // IsLasting reports whether err comes from Lasting.
 func IsLasting(err error) bool { return errors.As(err, new(lasting)) }
 
@@ -58,7 +72,7 @@ func Every(pause time.Duration, work func(context.Context) error) func(context.C
 type State struct {
 	Name      string
 	Succeeded time.Time // when one of them last did; zero: none has yet
-	Failing   int       // how many of them have failed at their latest attempt
+	Failing   int       // how many of them have failed at their latest attempt, or hang in it
 }
 
 // Roster serves duties. Its zero value is ready.
@@ -105,7 +119,7 @@ func (r *Roster) Serve(ctx context.Context, d Duty) {
 				return
 			}
 		}
-		next, err := d.Do(ctx)
+		next, err := s.attempt(ctx)
 		switch {
 		case ctx.Err() != nil, errors.Is(err, ErrDone):
 			return
@@ -128,6 +142,21 @@ type service struct {
 	roster  *Roster
 	failing bool
 	logged  string // the latest error since the last success
+}
+
+// attempt calls Do, and notes a failure if that hangs.
+func (s *service) attempt(ctx context.Context) (time.Time, error) {
+	patience, noted := cmp.Or(s.Patience, Brief), make(chan struct{})
+	alarm := time.AfterFunc(patience, func() {
+		defer close(noted)
+		s.failed(fmt.Errorf("it has not ended within %s", patience))
+	})
+	defer func() {
+		if !alarm.Stop() {
+			<-noted
+		}
+	}()
+	return s.Do(ctx)
 }
 
 func (s *service) succeeded() {

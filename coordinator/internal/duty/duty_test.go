@@ -55,3 +55,30 @@ func TestRoster_KnowsSuccessesAndFailures(t *testing.T) {
 		}
 	})
 }
+
+func TestRoster_CountsAHangAsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var roster duty.Roster
+		var log strings.Builder
+		results := make(chan error)
+		go roster.Serve(t.Context(), duty.Duty{
+			Name: "work", Log: hclog.New(&hclog.LoggerOptions{Output: &log}),
+			Do: duty.Every(time.Hour, func(context.Context) error { return <-results }),
+		})
+		after := func(d time.Duration, failing int, what string) {
+			time.Sleep(d)
+			if synctest.Wait(); roster.States()[0].Failing != failing {
+				t.Errorf("%s: %+v, want %d failing", what, roster.States(), failing)
+			}
+		}
+		after(duty.Brief-time.Second, 0, "while it is slow")
+		after(time.Second, 1, "while it hangs")
+		if !strings.Contains(log.String(), "needs attention") {
+			t.Errorf("the log does not tell of the hang: %q", &log)
+		}
+		results <- nil
+		after(time.Hour, 0, "after its success and a long pause")
+		results <- duty.Lasting(fault.New(fault.Busy, "a round runs"))
+		after(0, 0, "while it waits for its turn")
+	})
+}
