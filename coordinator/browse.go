@@ -33,7 +33,7 @@ func (s *operatorServer) Browse(ctx context.Context, req *api.BrowseRequest) (*a
 	if err != nil {
 		return nil, err
 	}
-	site.Nodes, site.History, site.Now = l.nodes, l.history, s.c.cfg.Clock.Now()
+	site.Nodes, site.History, site.Plans, site.Now = l.nodes, l.history, &l.plans, s.c.cfg.Clock.Now()
 	return site.Browse(ctx, req)
 }
 

@@ -74,6 +74,8 @@ type Coordinator struct {
 
 // leadership holds the parts that exist only while a coordinator leads.
 type leadership struct {
+	plans status.Plans // for the page
+
 	term       *term.Term
 	nodes      *inventory.Registry
 	operations *operation.Runner

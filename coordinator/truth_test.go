@@ -1,10 +1,13 @@
 package coordinator_test
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -14,6 +17,7 @@ import (
 	"fermata/coordinator"
 	"fermata/coordinator/coordinatortest"
 	"fermata/coordinator/status"
+	"fermata/coordinator/store"
 	"fermata/internal/nodestate"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -23,13 +27,42 @@ import (
 type witness struct {
 	*client
 	metrics *prometheus.Registry
+	store   *fenceKeeper
+	cluster string // the only one
+}
+
+// fenceKeeper is a store that lets a test write like its leader.
+type fenceKeeper struct {
+	store.Store
+	fence atomic.Pointer[store.Fence]
+}
+
+func (k *fenceKeeper) PutEntry(ctx context.Context, f store.Fence, e *api.HistoryEntry, routine bool) error {
+	k.fence.Store(&f)
+	return k.Store.PutEntry(ctx, f, e, routine)
+}
+
+// edit changes the record of the cluster behind the back of the leader.
+func (w witness) edit(change func(*store.Cluster)) {
+	w.rig.t.Helper()
+	err := w.store.UpdateCluster(w.rig.t.Context(), *w.store.fence.Load(), w.cluster, func(c *store.Cluster) error {
+		change(c)
+		return nil
+	})
+	if err != nil {
+		w.rig.t.Fatal(err)
+	}
 }
 
 func newWitness(l *rig) witness {
 	metrics := prometheus.NewRegistry()
 	l.leaseTTL = 3 * time.Second // so that agents register every second
 	l.change = func(cfg *coordinator.Config) { cfg.Metrics = metrics }
-	return witness{l.ready(0), metrics}
+	state := &fenceKeeper{Store: l.state}
+	l.state = state
+	w := witness{l.ready(0), metrics, state, "web"}
+	l.await("the leader writes", func() bool { return state.fence.Load() != nil })
+	return w
 }
 
 // gauge is 0 for a series that does not exist.
@@ -59,21 +92,33 @@ func (w witness) agree(about string, answers func() map[string]bool) {
 	})
 }
 
-// wantCluster concerns the only cluster. alarm names the gauge that must make an alert fire, if any.
-func (w witness) wantCluster(state, alarm string, atRisk bool) {
+// wantCluster concerns the only cluster. alarms names the gauges that must make alerts fire, with spaces between them.
+func (w witness) wantCluster(state, alarms string, atRisk bool) {
 	w.rig.t.Helper()
-	w.agree("the cluster is "+state, func() map[string]bool {
+	label := w.cluster
+	if store.IsJobCluster(label) {
+		label = "(jobs)"
+	}
+	raises := func(alarm string) bool { return slices.Contains(strings.Fields(alarms), alarm) }
+	w.agree("the cluster is "+state+" with the alarms "+alarms, func() map[string]bool {
 		page := w.page("")
-		risk := !math.IsNaN(metric(w.metrics, "fermata_cluster_work_at_risk_seconds"))
-		return map[string]bool{
-			"command":  status.Word(w.state("web")) == state,
-			"page":     strings.Contains(page, " web "+state+" "),
-			"summary":  strings.Contains(page, "Clusters 1 no problems") == (alarm == ""),
-			"metric":   w.gauge("clusters", state) == 1 && w.gauge("clusters") == 1,
-			"failed":   (w.gauge("cluster_failed") > 0) == (alarm == "failed"),
-			"degraded": (w.gauge("cluster_degraded") > 0) == (alarm == "degraded"),
-			"at risk":  risk == atRisk,
+		shown, _ := w.GetCluster(w.rig.t.Context(), &api.GetClusterRequest{Name: w.cluster}) // it has no state then
+		why := shown.GetTier().GetUnprotected()
+		risk := !math.IsNaN(metric(w.metrics, "fermata_cluster_work_at_risk_seconds", label))
+		all := map[string]bool{
+			"command":             status.Word(shown.GetState()) == state,
+			"command, protection": (why != "" && why != status.AwaitsBase) == raises("unprotected"),
+			"command, drain":      (shown.GetTier().GetDrainProblem() != "") == raises("drain_failed"),
+			"page":                strings.Contains(page, " "+w.cluster+" "+state+" "),
+			"page, at risk":       !strings.Contains(page, "Most work at risk none") == atRisk,
+			"summary":             strings.Contains(page, "Clusters 1 no problems") == (alarms == ""),
+			"metric":              w.gauge("clusters", state) == 1 && w.gauge("clusters") == 1,
+			"at risk":             risk == atRisk,
 		}
+		for _, alarm := range []string{"failed", "degraded", "unprotected", "drain_failed"} {
+			all[alarm] = (w.gauge("cluster_"+alarm, label) > 0) == raises(alarm)
+		}
+		return all
 	})
 }
 
@@ -131,6 +176,21 @@ func TestState_OfAClusterIsTheSameEverywhere(t *testing.T) {
 		_, err := w.stopCluster("web")
 		return err
 	}, func() { w.wantCluster("stopping", "", false) })
+}
+
+func TestState_OfAnUnreadableSpecification(t *testing.T) {
+	w := newWitness(newRig(t, "n1"))
+	w.running("web", "a")
+	w.wantCluster("running", "", true)
+	w.edit(func(c *store.Cluster) { c.Spec = []byte("{") })
+	w.wantCluster("broken", "failed", true)
+	if page := w.page(""); !strings.Contains(page, "stored specification of cluster web") {
+		t.Errorf("the page gives no reason: %s", page)
+	}
+	if _, err := w.stopCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+	w.wantCluster("broken", "degraded", false)
 }
 
 func TestState_AFinishedClusterRaisesNothing(t *testing.T) {

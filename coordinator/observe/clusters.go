@@ -1,14 +1,10 @@
 package observe
 
 import (
-	"bytes"
 	"cmp"
-	"sync"
 	"time"
 
-	"fermata/coordinator/inventory"
 	"fermata/coordinator/schedule"
-	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -94,26 +90,19 @@ func (g *group) expose(level string, e *exposure) {
 	g.levels[level], g.most[level] = worse(g.levels[level], e), max(g.most[level], e.atRisk)
 }
 
-// census has the nodes by name.
-type census map[string]inventory.Report
-
-func (g *group) add(c store.Cluster, standing status.Standing, plan spec.Schedule, nodes census, now time.Time) {
+func (g *group) add(c store.Cluster, standing status.Standing, now time.Time) {
 	g.stuck += truth(standing.Stuck())
-	if g.addTier(c, standing, plan, nodes, now); !standing.AtWork {
+	if g.addTier(c, standing, now); !standing.AtWork {
 		return
 	}
 	g.failures = max(g.failures, c.Checkpoints.Failures)
 	if standing.Failure != store.Healthy {
 		g.failed[string(standing.Failure)]++
 	}
-	g.expose(stable, exposureOf(c, c.Checkpoints.Last, schedule.IntervalOf(plan, c, now), now))
+	g.expose(stable, exposureOf(c, c.Checkpoints.Last, schedule.IntervalOf(standing.Schedule, c, now), now))
 }
 
-func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports []inventory.Report, now time.Time) {
-	heard, nodes := status.HeardOf(reports), make(census, len(reports))
-	for _, r := range reports {
-		nodes[r.Node.GetName()] = r
-	}
+func (s scrape) clusters(records []store.Cluster, plans map[string]status.Plan, heard status.Heard, now time.Time) {
 	states := map[api.ClusterState]float64{
 		api.ClusterState_CLUSTER_STATE_STOPPED: 0, api.ClusterState_CLUSTER_STATE_RUNNING: 0,
 		api.ClusterState_CLUSTER_STATE_BROKEN: 0, api.ClusterState_CLUSTER_STATE_DEGRADED: 0,
@@ -121,14 +110,11 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 	}
 	groups := map[string]*group{}
 	for _, c := range records {
-		if plans[c.Name].unreadable { // as on the command line
-			c.State, c.Desired = api.ClusterState_CLUSTER_STATE_BROKEN, api.ClusterState_CLUSTER_STATE_RUNNING
-		}
-		standing := heard.Standing(c)
+		standing := heard.Standing(c, plans[c.Name], now)
 		states[standing.State]++
 		label := c.Name
 		switch {
-		case !standing.AtWork && !standing.Stuck() && len(c.Tier.Kept) == 0:
+		case !standing.AtWork && !standing.Stuck() && !awaitsDrain(standing.Tier):
 			continue
 		case store.IsJobCluster(c.Name):
 			label = jobs
@@ -138,7 +124,7 @@ func (s scrape) clusters(records []store.Cluster, plans map[string]plan, reports
 		if groups[label] == nil {
 			groups[label] = &group{levels: map[string]*exposure{}, most: map[string]time.Duration{}, failed: map[string]int{}}
 		}
-		groups[label].add(c, standing, plans[c.Name].schedule, nodes, now)
+		groups[label].add(c, standing, now)
 	}
 	for state, n := range states {
 		s.add(clusters, n, status.Word(state))
@@ -165,45 +151,4 @@ func (s scrape) group(label string, g *group, now time.Time) {
 			s.add(interval, e.interval.Seconds(), label, level)
 		}
 	}
-}
-
-// schedules keeps the schedules from one scrape to the next, because decoding the specifications would take most of
-// its time.
-type schedules struct {
-	mu   sync.Mutex
-	last map[string]plan // by cluster; guarded by mu, but immutable itself
-}
-
-// plan is the schedule in a specification.
-type plan struct {
-	spec     []byte
-	schedule spec.Schedule
-
-	unreadable bool
-}
-
-// of returns the plans of the clusters that should run. A damaged specification has no schedule.
-func (s *schedules) of(records []store.Cluster) map[string]plan {
-	s.mu.Lock()
-	last := s.last
-	s.mu.Unlock()
-	plans := make(map[string]plan, len(last))
-	for _, c := range records {
-		if !c.ShouldRun() {
-			continue
-		}
-		p := last[c.Name]
-		if !bytes.Equal(p.spec, c.Spec) {
-			p = plan{spec: c.Spec}
-			decoded, err := spec.Stored(c.Name, c.Spec)
-			if p.unreadable = err != nil; err == nil {
-				p.schedule = decoded.Policies.Checkpoint
-			}
-		}
-		plans[c.Name] = p
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.last = plans
-	return plans
 }

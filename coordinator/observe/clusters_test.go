@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"fermata/coordinator/inventory"
+	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/tier"
@@ -33,11 +34,13 @@ func running(name, every string, age time.Duration) store.Cluster {
 	return c
 }
 
-var reports = []inventory.Report{{Node: &api.NodeInfo{Name: "alive"}}, {Node: &api.NodeInfo{Name: "lost"}, Lost: true}}
+var heard = status.HeardOf([]inventory.Report{
+	{Node: &api.NodeInfo{Name: "alive"}}, {Node: &api.NodeInfo{Name: "lost"}, Lost: true},
+})
 
 func collector(records ...store.Cluster) prometheus.Collector {
 	return prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), reports, now)
+		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(status.Plans).Of(records), heard, now)
 	})
 }
 
@@ -108,10 +111,10 @@ func TestClusters_HaveAnAgeForEachLevelAndShowDrainsAfterTheirStop(t *testing.T)
 func TestClusters_FailWithoutTheirGuestsOrTheirSpecification(t *testing.T) {
 	vanished, damaged := running("vanished", "never", 0), running("damaged", "never", 0)
 	vanished.Assignments, damaged.Spec = map[string]string{"g": "reinstalled"}, []byte("{")
-	heard := []inventory.Report{{Node: &api.NodeInfo{Name: "reinstalled"}, Heard: now}}
+	heard := status.HeardOf([]inventory.Report{{Node: &api.NodeInfo{Name: "reinstalled"}, Heard: now}})
 	records := []store.Cluster{vanished, damaged}
 	c := prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
-		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(schedules).of(records), heard, now)
+		scrape{to, map[*gauge]*prometheus.Desc{}}.clusters(records, new(status.Plans).Of(records), heard, now)
 	})
 	wantSeries(t, c, down, `{cluster="damaged",phase="ignored"} 1`, `{cluster="vanished",phase="ignored"} 1`)
 }

@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/internal/duty"
 	"fermata/coordinator/inventory"
+	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/internal/nodestate"
@@ -39,7 +40,7 @@ type Leader struct {
 type tenure struct {
 	Leader
 	ctx        context.Context // ends with the term; a prometheus.Collector gets none
-	schedules  schedules
+	plans      status.Plans
 	repository repository
 }
 
@@ -114,7 +115,7 @@ var (
 		"When periodic work of this kind has last succeeded under this leader, or 0.", []string{"duty"},
 	}
 	dutyFails = &gauge{
-		"fermata_duty_failing", "Periodic work of this kind whose latest attempt has failed.", []string{"duty"},
+		"fermata_duty_failing", "Periodic work of this kind whose latest attempt has failed or hangs.", []string{"duty"},
 	}
 )
 
@@ -137,7 +138,7 @@ func (o state) Collect(to chan<- prometheus.Metric) {
 	s.add(storeUp, truth(err == nil))
 	reports := t.Nodes.Reports()
 	if err == nil || len(records) > 0 {
-		s.clusters(records, t.schedules.of(records), reports, t.Clock.Now())
+		s.clusters(records, t.plans.Of(records), status.HeardOf(reports), t.Clock.Now())
 	}
 	s.add(leaseTTL, t.LeaseTTL.Seconds())
 	s.nodes(reports)

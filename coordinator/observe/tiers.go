@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -29,25 +28,19 @@ type tiered struct {
 	unprotected, undrained, draining, stuck float64
 }
 
+// awaitsDrain reports whether a cluster has work that has not reached the repository. t may be nil.
+func awaitsDrain(t *api.TierStatus) bool {
+	return t.GetNewestId() != "" || t.GetDrainingId() != "" || t.GetDrainProblem() != ""
+}
+
 // addTier also takes a cluster that has stopped, whose last work is only in the tiers until a drain succeeds.
-func (g *group) addTier(c store.Cluster, standing status.Standing, plan spec.Schedule, nodes census, now time.Time) {
-	if standing.Finished { // it needs no protection
-		c.State = standing.State
-	}
-	var lost []*api.NodeInfo
-	if len(c.Tier.Kept) > 0 {
-		for _, name := range c.Holders() {
-			if nodes[name].Lost {
-				lost = append(lost, &api.NodeInfo{Name: name})
-			}
-		}
-	}
-	t := status.Tier(c, plan, lost, now)
+func (g *group) addTier(c store.Cluster, standing status.Standing, now time.Time) {
+	t := standing.Tier
 	if t == nil {
 		return
 	}
 	g.tier.used = true
-	g.tier.unprotected += truth(t.GetUnprotected() != "")
+	g.tier.unprotected += truth(standing.Unprotected() != "")
 	g.tier.undrained += float64(t.GetUndrainedBytes())
 	g.tier.draining += truth(t.GetDrainingId() != "")
 	g.tier.stuck += truth(t.GetDrainProblem() != "")
@@ -59,6 +52,9 @@ func (g *group) addTier(c store.Cluster, standing status.Standing, plan spec.Sch
 		last = newest.Begun
 	}
 	every := time.Duration(t.GetIntervalMs()) * time.Millisecond
+	if t.GetUnprotected() == status.AwaitsBase { // none is due yet
+		every = 0
+	}
 	g.expose(api.LevelTransient, exposureOf(c, last, every, now))
 }
 

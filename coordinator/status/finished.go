@@ -2,7 +2,6 @@ package status
 
 import (
 	"context"
-	"slices"
 
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
@@ -12,10 +11,6 @@ import (
 // poweredOff reports whether a guest has ended in good order.
 func poweredOff(g *api.GuestStatus) bool {
 	return g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
-}
-
-func allOff(guests []*api.GuestStatus) bool {
-	return len(guests) > 0 && !slices.ContainsFunc(guests, func(g *api.GuestStatus) bool { return !poweredOff(g) })
 }
 
 // PoweredOff asks the nodes how many guests of a cluster have powered off. It returns 0 unless all others run.

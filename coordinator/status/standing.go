@@ -3,9 +3,11 @@ package status
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/recovery"
+	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 )
@@ -21,6 +23,18 @@ type Standing struct {
 	AtWork bool
 	// Failure is the phase of its recovery, if it is at work. Without a policy for recovery, a failure is ignored.
 	Failure store.RecoveryPhase
+
+	Schedule spec.Schedule   // zero if the specification cannot be read
+	Tier     *api.TierStatus // nil if it does not use the tiers
+}
+
+// Unprotected returns why a cluster at work lacks transient checkpoints. It is no problem that they wait for the first
+// stable one, however long that takes.
+func (s Standing) Unprotected() string {
+	if why := s.Tier.GetUnprotected(); s.AtWork && why != AwaitsBase {
+		return why
+	}
+	return ""
 }
 
 // Stuck reports whether the cluster needs an operator although there is nothing to recover from: guests do not go on,
@@ -33,15 +47,13 @@ func (s Standing) Stuck() bool {
 var errLost = errors.New("the node is lost")
 
 // Standing returns that of a cluster.
-func (h Heard) Standing(c store.Cluster) (s Standing) {
-	var its []*api.NodeInfo
-	for _, name := range c.AssignedNodes() {
-		if info := h.last[name]; info != nil {
-			its = append(its, info)
-		}
+func (h Heard) Standing(c store.Cluster, plan Plan, now time.Time) (s Standing) {
+	if plan.unreadable != nil {
+		c = unreadable(c, plan.unreadable)
 	}
+	its := nodesOf(c, h.last)
 	s.State, s.Reason = h.State(c)
-	s.Finished = Finished(c, its)
+	s.Finished, s.Schedule = Finished(c, its), plan.schedule
 	s.AtWork = c.ShouldRun() && !s.Finished && (!store.IsJobCluster(c.Name) || c.Job.Runs())
 	switch {
 	case !s.AtWork:
@@ -54,7 +66,30 @@ func (h Heard) Standing(c store.Cluster) (s Standing) {
 			s.Failure = store.Ignored
 		}
 	}
+	if s.Finished { // it needs no protection
+		c.State = s.State
+	}
+	s.Tier = tierOf(c, plan.schedule, func(node string) bool { return h.last[node] != nil && h.alive[node] == nil }, now)
 	return s
+}
+
+// unreadable returns how a cluster counts whose specification cannot be read: nobody can checkpoint or recover it.
+func unreadable(c store.Cluster, why error) store.Cluster {
+	if c.ShouldRun() { // records of earlier versions say so only by their state
+		c.Desired = api.ClusterState_CLUSTER_STATE_RUNNING
+	}
+	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_BROKEN, why.Error()
+	return c
+}
+
+// nodesOf returns those of the known nodes to which a cluster has assigned guests.
+func nodesOf(c store.Cluster, known map[string]*api.NodeInfo) (its []*api.NodeInfo) {
+	for _, name := range c.AssignedNodes() {
+		if info := known[name]; info != nil {
+			its = append(its, info)
+		}
+	}
+	return its
 }
 
 func absent(g *api.GuestStatus) bool { return g.GetState() == api.GuestState_GUEST_STATE_ABSENT }

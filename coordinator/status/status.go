@@ -89,6 +89,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	for _, info := range infos {
 		last[info.GetName()] = info
 	}
+	maps.Copy(last, live)
 	caller, _ := identity.PeerFromContext(ctx) // without a certificate, it is no viewer
 	all := make([]*api.Cluster, 0, len(recs))
 	for _, rec := range recs {
@@ -109,7 +110,8 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 		s, err := spec.Stored(rec.Name, rec.Spec)
 		if err != nil {
 			// One unreadable record must not hide the other clusters.
-			out.State, out.Reason = api.ClusterState_CLUSTER_STATE_BROKEN, err.Error()
+			rec = unreadable(rec, err)
+			out.State, out.Reason = rec.State, rec.Reason
 			all = append(all, out)
 			continue
 		}
@@ -120,7 +122,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 			out.State, out.Reason = condition(out.Guests, live)
 		}
 		out.Leftovers = inventory.Leftovers(rec, infos, live)
-		if allOff(out.Guests) { // nothing is due, and nothing needs protection
+		if Finished(rec, nodesOf(rec, last)) { // nothing is due, and nothing needs protection
 			rec.State = out.State
 		}
 		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
@@ -140,7 +142,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 }
 
 // guestStatus combines the record of a guest with the report of its node. live has the nodes that answer, and last the
-// latest registrations of all.
+// latest reports of all.
 func guestStatus(rec store.Cluster, g *api.GuestSpec, live, last map[string]*api.NodeInfo) *api.GuestStatus {
 	status := &api.GuestStatus{
 		Cluster: rec.Name, Name: g.GetName(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),

@@ -17,6 +17,12 @@ const AwaitsBase = "transient checkpoints begin after the next stable one"
 
 // Tier says how the tiers protect a cluster. It returns nil if the cluster does not use them. nodes need not be all.
 func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.Time) *api.TierStatus {
+	return tierOf(c, plan, func(name string) bool {
+		return slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool { return !n.GetAlive() && n.GetName() == name })
+	}, now)
+}
+
+func tierOf(c store.Cluster, plan spec.Schedule, lost func(node string) bool, now time.Time) *api.TierStatus {
 	t := c.Tier
 	if plan.Transient == spec.Never && len(t.Kept) == 0 && t.Draining.Epoch == 0 {
 		return nil
@@ -34,10 +40,9 @@ func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.T
 	if plan.Transient == spec.Never || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
 		return out
 	}
-	holders := c.Holders()
-	for _, n := range nodes {
-		if _, holds := slices.BinarySearch(holders, n.GetName()); holds && !n.GetAlive() && len(t.Kept) > 0 {
-			out.Unprotected = "node " + n.GetName() + ", which has a copy, is lost"
+	for _, node := range c.Holders() {
+		if len(t.Kept) > 0 && lost(node) {
+			out.Unprotected = "node " + node + ", which has a copy, is lost"
 		}
 	}
 	if t.Base < c.Since && len(t.Kept) == 0 {

@@ -77,23 +77,21 @@ func (s Site) cluster(ctx context.Context, form url.Values) (*api.BrowseReply, e
 	} else if err != nil {
 		p.Unlisted = note(err.Error())
 	}
-	heard := status.HeardOf(s.Nodes.Reports())
+	heard, plans := status.HeardOf(s.Nodes.Reports()), s.Plans.Of(records)
 	var c store.Cluster
 	var twigs []*twig
 	if own >= 0 {
 		c = records[own]
-		p.Row, p.Guests = s.clusterRow(c, heard), paged(guestRows(heard.Guests(c)), form, "guests")
+		p.Row, p.Guests = s.clusterRow(c, heard, plans), paged(guestRows(heard.Guests(c)), form, "guests")
 		if stored, err := spec.Stored(name, c.Spec); err == nil {
 			p.Schedule, p.Recovery = stored.Policies.Checkpoint.API(), stored.Policies.RecoveryAPI()
-		} else {
-			p.Row.Note = note(err.Error(), p.Row.Note)
 		}
 		twigs = append(twigs, &twig{Cluster: &p.Row, Descent: record.DescentOf(c, c.Since)})
 	}
 	twigs = append(twigs, checkpointTwigs(c, list.GetCheckpoints())...)
 	for _, other := range records {
 		if strings.HasPrefix(other.Lineage.Branched, name+"@") {
-			twigs = withBranch(twigs, s.clusterRow(other, heard), other.Lineage.Branched)
+			twigs = withBranch(twigs, s.clusterRow(other, heard, plans), other.Lineage.Branched)
 		}
 	}
 	p.Width, p.Tree = draw(twigs), paged(twigs, form, "from")

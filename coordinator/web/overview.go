@@ -25,18 +25,19 @@ type clusterRow struct {
 	atRisk time.Duration // work since the newest stable checkpoint, or since the start if that is later
 }
 
-func (s Site) clusterRow(c store.Cluster, heard status.Heard) clusterRow {
-	standing := heard.Standing(c)
+func (s Site) clusterRow(c store.Cluster, heard status.Heard, plans map[string]status.Plan) clusterRow {
+	standing := heard.Standing(c, plans[c.Name], s.Now)
 	state := standing.State
 	row := clusterRow{Name: c.Name, State: status.Word(state), Mood: idle, Stable: s.ago(c.Checkpoints.Last)}
 	if newest, ok := c.Tier.Newest(); ok {
 		row.Transient = s.ago(newest.Begun)
 	}
-	var warning string
-	if standing.Finished {
-		warning = c.Tier.DrainProblem
-	} else if c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
-		row.Guests, warning = len(c.Assignments), note(c.Checkpoints.Reason, c.Tier.Unprotected, c.Tier.DrainProblem)
+	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !standing.Finished {
+		row.Guests = len(c.Assignments)
+	}
+	warning := standing.Tier.GetDrainProblem()
+	if standing.AtWork {
+		warning = note(c.Checkpoints.Reason, standing.Unprotected(), warning)
 		row.atRisk = c.AtRisk(c.Checkpoints.Last, s.Now)
 		row.AtRisk = roughly(row.atRisk)
 	}
@@ -62,8 +63,8 @@ type overview struct {
 	Activity                     activity
 }
 
-// overview asks no node, reads nothing in the repository and decodes no specification. So it is quick on a large
-// site, and answers while nodes or the file system hang.
+// overview asks no node, reads nothing in the repository and decodes only new specifications. So it is quick on a
+// large site, and answers while nodes or the file system hang.
 func (s Site) overview(ctx context.Context, form url.Values) (*api.BrowseReply, error) {
 	var o overview
 	records, err := s.Store.Clusters(ctx)
@@ -87,9 +88,9 @@ func (s Site) overview(ctx context.Context, form url.Values) (*api.BrowseReply, 
 			o.MemoryBytes, o.UsedMemoryBytes = o.MemoryBytes+row.MemoryBytes, o.UsedMemoryBytes+row.UsedBytes
 		}
 	}
-	heard, rows := status.HeardOf(reports), make([]clusterRow, 0, len(records))
+	heard, plans, rows := status.HeardOf(reports), s.Plans.Of(records), make([]clusterRow, 0, len(records))
 	for _, c := range records {
-		row := s.clusterRow(c, heard)
+		row := s.clusterRow(c, heard, plans)
 		rows = append(rows, row)
 		if o.All, o.Guests = o.All+1, o.Guests+row.Guests; row.Mood.troubled() {
 			o.Troubled++

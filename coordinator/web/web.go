@@ -15,19 +15,21 @@ import (
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
 	"fermata/coordinator/inventory"
+	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/web/front"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
-// Site holds the parts of the leader that one request needs. All are required.
+// Site holds the parts of the leader that one request needs. All but Plans are required.
 type Site struct {
 	Operator api.OperatorServer
 	Store    store.Store
 	Nodes    *inventory.Registry
 	History  *history.History
 	Archive  *archive.Archive
+	Plans    *status.Plans
 
 	Caller string                    // such as "viewer ada"
 	May    func(method string) error // says why the caller may not make a call of Operator
