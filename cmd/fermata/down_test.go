@@ -83,3 +83,22 @@ func TestDown_AsksWithItsPlan(t *testing.T) {
 		t.Errorf("%q, %v, after the requests %q", said, err, harmOf(s))
 	}
 }
+
+func TestClusterDelete_WarnsOfGuestsThatMayRemain(t *testing.T) {
+	s := operatortest.New(t)
+	wantEnd(t, fermata(t, s, "cluster", "delete", "demo"), 0, deleteNotice)
+	s = operatortest.New(t)
+	s.Edit = func(c *api.Cluster) {
+		c.Leftovers, c.State = nil, api.ClusterState_CLUSTER_STATE_BROKEN
+		c.Guests = []*api.GuestStatus{
+			{Name: "a", Node: "node1", State: api.GuestState_GUEST_STATE_ABSENT},
+			{Name: "b", Node: "node2", State: api.GuestState_GUEST_STATE_UNKNOWN},
+		}
+	}
+	wantEnd(t, fermata(t, s, "cluster", "delete", "demo"), 0, "now: b on node2; ")
+	s = operatortest.New(t)
+	s.Edit = func(c *api.Cluster) { c.Leftovers = nil }
+	if r := fermata(t, s, "cluster", "delete", "demo"); r.status != 0 || r.stderr != "" {
+		t.Errorf("without such guests: %+v", r)
+	}
+}

@@ -37,11 +37,15 @@ func fermata(t *testing.T, server *operatortest.Server, args ...string) result {
 // startNotice is the notice that "cluster start demo" prints about the checkpoints of operatortest.
 const startNotice = "fermata: the guests boot from scratch; to continue from the newest checkpoint, demo@10, use \"fermata restart demo\" instead\n"
 
+// deleteNotice is the warning that "cluster delete demo" prints about the leftover of operatortest.
+const deleteNotice = "fermata: warning: these guests may still run, and nothing ends them now: a on node3; " +
+	"power their nodes off\n"
+
 // succeeds runs a command line that must succeed, and returns its standard output.
 func succeeds(t *testing.T, server *operatortest.Server, args ...string) string {
 	t.Helper()
 	r := fermata(t, server, args...)
-	if r.status != 0 || strings.ReplaceAll(r.stderr, startNotice, "") != "" {
+	if r.status != 0 || strings.NewReplacer(startNotice, "", deleteNotice, "").Replace(r.stderr) != "" {
 		t.Fatalf("fermata %s: status %d, stderr %q", strings.Join(args, " "), r.status, r.stderr)
 	}
 	return r.stdout

@@ -1,1 +1,3 @@
 deleted: demo
+unconfirmed_guests:
+  - a on node3

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +18,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/teardown"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/coordinator/spec"
@@ -263,17 +265,20 @@ func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, op
 // drainBudget replaces the usual limit of a call that waits for a drain. The coordinator ends one that stalls.
 const drainBudget = 24 * time.Hour
 
-// allowForDrain returns the context for the deletion of a cluster. If that has to wait for a drain, it says so.
-func (o *operator) allowForDrain(ctx context.Context, conn *remote.Conn, cluster string) (context.Context, func()) {
-	brief, cancel := context.WithTimeout(ctx, mentionBudget)
-	defer cancel()
-	c, _ := conn.GetCluster(brief, &api.GetClusterRequest{Name: cluster}) // the deletion meets the error again
-	id := cmp.Or(c.GetTier().GetNewestId(), c.GetTier().GetDrainingId())
-	if id == "" || c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING {
-		return ctx, func() {}
+// deleteCluster deletes a cluster, and says so if that has to wait for a drain. It also returns the cluster as it was.
+func (o *operator) deleteCluster(
+	ctx context.Context, conn *remote.Conn, name string, force bool,
+) (was *api.Cluster, dropped []string, err error) {
+	was, _ = conn.GetCluster(ctx, &api.GetClusterRequest{Name: name}) // the deletion meets the error again
+	id := cmp.Or(was.GetTier().GetNewestId(), was.GetTier().GetDrainingId())
+	if id != "" && was.GetState() != api.ClusterState_CLUSTER_STATE_RUNNING {
+		o.Env.Notice("waiting for the drain of %s", text.Shown(id))
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, drainBudget)
+		defer cancel()
 	}
-	o.Env.Notice("waiting for the drain of %s", text.Shown(id))
-	return context.WithTimeout(ctx, drainBudget)
+	reply, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name, Force: force})
+	return was, reply.GetDropped(), err
 }
 
 func newClusterDeleteCommand(o *operator) *cobra.Command {
@@ -283,19 +288,25 @@ func newClusterDeleteCommand(o *operator) *cobra.Command {
 		Short: "Delete a stopped cluster and keep its checkpoints",
 		Long: `Delete a stopped cluster and keep its checkpoints. Its newest transient
 checkpoint is drained first. If that fails, the cluster stays. --force waits
-at most 20 s for the drain, and then deletes the cluster in any case.`,
+at most 20 s for the drain, and then deletes the cluster in any case.
+
+The command warns of guests that may remain on a node that is cut off. Nothing
+ends them afterwards. "fermata down" keeps the cluster in that case.`,
 		Example:           "  fermata cluster stop demo\n  fermata cluster delete demo",
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
 			return o.Call(c.Context(), "delete cluster "+args[0], func(conn *remote.Conn) error {
-				ctx, cancel := o.allowForDrain(c.Context(), conn, args[0])
-				defer cancel()
-				reply, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: args[0], Force: force})
+				was, dropped, err := o.deleteCluster(c.Context(), conn, args[0], force)
 				if err != nil {
 					return err
 				}
-				return o.Print(view.Deleted{Deleted: args[0], Dropped: reply.GetDropped()})
+				left := teardown.Unconfirmed(was)
+				if len(left) > 0 {
+					o.Env.Notice("warning: these guests may still run, and nothing ends them now: %s; "+
+						"power their nodes off", text.Shown(strings.Join(left, ", ")))
+				}
+				return o.Print(view.Deleted{Deleted: args[0], Dropped: dropped, Unconfirmed: left})
 			})
 		},
 	}

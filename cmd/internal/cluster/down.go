@@ -81,10 +81,8 @@ func (o *operator) teardownSteps(conn *remote.Conn, cluster string) teardown.Ste
 			return err
 		},
 		Delete: func(ctx context.Context, force bool) ([]string, error) {
-			ctx, cancel := o.allowForDrain(ctx, conn, cluster)
-			defer cancel()
-			reply, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster, Force: force})
-			return reply.GetDropped(), err
+			_, dropped, err := o.deleteCluster(ctx, conn, cluster, force)
+			return dropped, err
 		},
 		Deleting: func(id string, done, total int) {
 			o.Env.Notice("deleting %s (%d of %d)", text.Shown(id), done+1, total)

@@ -215,27 +215,35 @@ func (p *Plan) stop(ctx context.Context, steps Steps, d *view.Down) error {
 	if err != nil {
 		return fmt.Errorf("stop it: %w", cmp.Or(failure, err))
 	}
-	unconfirmed := after.GetLeftovers()
-	if failure != nil {
-		silent := slices.DeleteFunc(after.GetGuests(), func(g *api.GuestStatus) bool {
-			return g.GetState() != api.GuestState_GUEST_STATE_UNKNOWN
-		})
-		if after.GetState() != api.ClusterState_CLUSTER_STATE_BROKEN || len(silent) == 0 {
-			return fmt.Errorf("stop it: %w", failure)
-		}
-		for _, g := range silent {
-			d.Guests = slices.DeleteFunc(d.Guests, func(name string) bool { return name == g.GetName() })
-		}
-		unconfirmed = append(unconfirmed, silent...)
+	if failure != nil && len(silent(after)) == 0 {
+		return fmt.Errorf("stop it: %w", failure)
 	}
-	for _, g := range unconfirmed {
-		d.Unconfirmed = append(d.Unconfirmed, g.GetName()+" on "+g.GetNode())
+	for _, g := range silent(after) {
+		d.Guests = slices.DeleteFunc(d.Guests, func(name string) bool { return name == g.GetName() })
 	}
-	if len(unconfirmed) > 0 && !p.Force {
+	if d.Unconfirmed = append(d.Unconfirmed, Unconfirmed(after)...); len(d.Unconfirmed) > 0 && !p.Force {
 		return fault.WithHint(fault.New(fault.Unavailable, "it stays, because these guests may still run: %s",
 			strings.Join(d.Unconfirmed, ", ")), "repeat the command when the node is back, or with --force if it is off")
 	}
 	return nil
+}
+
+// Unconfirmed returns the guests of a stopped or broken cluster that may still run, each as "GUEST on NODE".
+func Unconfirmed(c *api.Cluster) (guests []string) {
+	for _, g := range slices.Concat(c.GetLeftovers(), silent(c)) {
+		guests = append(guests, g.GetName()+" on "+g.GetNode())
+	}
+	return guests
+}
+
+// silent returns the guests of a broken cluster about which their nodes say nothing.
+func silent(c *api.Cluster) (guests []*api.GuestStatus) {
+	for _, g := range c.GetGuests() {
+		if c.GetState() == api.ClusterState_CLUSTER_STATE_BROKEN && g.GetState() == api.GuestState_GUEST_STATE_UNKNOWN {
+			guests = append(guests, g)
+		}
+	}
+	return guests
 }
 
 // refresh looks at the cluster again, because a confirmation may have taken any time.

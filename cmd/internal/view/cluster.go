@@ -355,6 +355,8 @@ type Deleted struct {
 	FreedBytes *uint64 `json:"freed_bytes,omitempty"` // checkpoints only
 
 	Dropped []string `json:"dropped,omitempty"` // transient checkpoints that were given up with a cluster
+
+	Unconfirmed []string `json:"unconfirmed_guests,omitempty"` // of a cluster; see Down
 }
 
 // WriteTable writes one line.
