@@ -83,6 +83,9 @@ func TestLateRefusal_StartsNoGuestBesideOneThatDoesNotEnd(t *testing.T) {
 	_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
 	wantFault(t, err, fault.NoSpace, "disk full", "it does not end")
 	l.wantPlaces("web", "n1/a")
+	if n := l.agents["n3"].Calls(coordinatortest.Check); n > 0 {
+		t.Errorf("n3 was offered guests %d times, while a runs on n1", n)
+	}
 }
 
 // useTiers gives all nodes tiers.
