@@ -150,6 +150,20 @@ func TestState_OfAClusterIsTheSameEverywhere(t *testing.T) {
 	}, func() { w.wantCluster("starting", "", false) })
 	w.wantCluster("running", "", true)
 	w.mustCheckpoint("web")
+	if _, err := w.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
+		t.Fatal(err)
+	}
+	w.leave("n1")
+	w.wantCluster("waiting", "waiting", false)
+	w.comeBack("n1")
+	w.wantCluster("running", "", true)
+	if _, err := w.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2"}); err != nil {
+		t.Fatal(err)
+	}
+	apart := &api.RestartRequest{Cluster: "web", Rollback: true, On: map[string]string{"a": "n1", "b": "n2"}}
+	if _, err := w.restart(apart); err != nil {
+		t.Fatal(err)
+	}
 
 	each(func(a *coordinatortest.Agent, g string) { a.Stall("web", g, "disk root: no space left") })
 	w.wantCluster("degraded", "degraded", true)

@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -214,4 +215,42 @@ func TestDrainWithin_WarnsEarlyAndLetsGuestsRunIfTimeIsShort(t *testing.T) {
 		t.Errorf("%v, %v", all, err)
 	}
 	c.wantGoingOn()
+}
+
+func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.taken("web", 1)
+	l.touch("web", "a", 7)
+	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
+	arrived, release := make(chan struct{}), make(chan struct{})
+	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Park(arrived, release))
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
+		t.Fatal(err)
+	}
+	l.addAgent("partner")
+	l.agents["partner"].UseTier()
+	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.await("the partner has a tier, but no room", func() bool {
+		all, _ := c.ListNodes(t.Context(), &api.ListNodesRequest{})
+		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
+			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
+		})
+	})
+	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs})
+	<-arrived
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "not durable")
+	if rec, err := l.store.Cluster(t.Context(), "web"); err != nil || rec.Tier.Partners["n1"] != "partner" {
+		t.Errorf("partners %v, %v; want the node that stays", rec.Tier.Partners, err)
+	}
+	close(release)
+	e, err := follow(stream, err)
+	if got := e.GetDrain().GetClusters(); err != nil || !got[0].GetFinal() || got[0].GetNotDurable() {
+		t.Fatalf("%v, %v; want a final checkpoint that has drained", got, err)
+	}
+	c.comeBack("n1")
+	if c.awaitRunning("web"); l.memory("web", "a")[0] != 7 {
+		t.Error("the cluster has gone on from an older checkpoint")
+	}
 }

@@ -58,6 +58,14 @@ groups:
           summary: A guest of cluster {{ $labels.cluster }} is paused, waits for its data, or cannot be stopped.
           runbook: docs/alerts.md#fermataclusterdegraded
 
+      - alert: FermataClusterWaiting
+        expr: max(fermata_clusters{state="waiting"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Clusters have been waiting for an hour, since a node has left.
+          runbook: docs/alerts.md#fermataclusterwaiting
+
       - alert: FermataCheckpointOld
         expr: |
           max by (cluster) (

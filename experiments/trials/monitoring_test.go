@@ -62,6 +62,7 @@ func TestLong_Monitoring_EachAlertFires(t *testing.T) {
 	r.must(nil, "cluster", "start", "plain", "--on", "g1=n2")
 	p.work(spans)
 	p.holdGuest()
+	p.leaveNoRoom()
 	p.breakRepository(small)
 	p.loseNodeAndRepository(small)
 	p.replaceCoordinator()
@@ -99,6 +100,15 @@ func (p *prometheus) holdGuest() {
 	p.must(nil, "inject", "plain", "pause", "--guests", "g1", "--for", "5m")
 	p.fires("ClusterDegraded", "plain")
 	p.must(nil, "inject", "clear", "plain")
+}
+
+func (p *prometheus) leaveNoRoom() {
+	p.must(nil, "node", "cordon", "n1")
+	p.must(nil, "node", "drain", "n2", "--within", "2m", "--yes")
+	p.fires("ClusterWaiting", "waiting")
+	p.must(nil, "node", "uncordon", "n2")
+	p.check(p.AwaitRunning(p.Context(), "plain", 1))
+	p.must(nil, "node", "uncordon", "n1")
 }
 
 // inMounts runs a program that sees the file systems of the lab.
