@@ -170,3 +170,14 @@ func TestDrain_KeepsGuestsPausedUntilTheRestartIsVerified(t *testing.T) {
 		t.Errorf("%v, guests %v; want a final checkpoint, and both on n2", got, l.guests("web"))
 	}
 }
+
+func TestDrain_SaysThatOldGuestsRemain(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.NoSpace, "the journal is full"))
+	e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1"}))
+	if all := e.GetDrain().GetClusters(); err != nil || !strings.Contains(all[0].GetProblem(), "may remain on node n1") {
+		t.Errorf("%v, %v", all, err)
+	}
+}

@@ -254,3 +254,41 @@ func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
 		t.Error("the cluster has gone on from an older checkpoint")
 	}
 }
+
+func TestWaiting_OutlastsTheAbsenceOfItsCheckpointsHolder(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.taken("web", 1)
+	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
+	arrived := make(chan struct{})
+	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Park(arrived, nil))
+	l.agents["n2"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.heartbeats(c, "n2", 2)
+	if _, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs}); err != nil {
+		t.Fatal(err)
+	}
+	<-arrived
+	l.cut["n1"]() // the fake partner has no copy
+	c.awaitEvents(history.NodeLost, 1)
+	l.addAgent("n3")
+	l.agents["n3"].UseTier()
+	l.await("a restart has missed the checkpoint", func() bool {
+		web, _ := c.GetCluster(t.Context(), &api.GetClusterRequest{Name: "web"})
+		return strings.Contains(web.GetReason(), "is gone with the nodes n1")
+	})
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "may bring the checkpoint back")
+}
+
+func TestLeave_PassesOverAClusterWhoseStopHasFailed(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "it does not end"))
+	if _, err := c.stopCluster("web"); err == nil {
+		t.Fatal("a stop succeeds although a node refuses")
+	}
+	if all := c.leave("n1"); len(all) > 0 {
+		t.Errorf("the report lists %v", all)
+	}
+}

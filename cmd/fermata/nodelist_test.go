@@ -49,6 +49,29 @@ func TestNodeDrain_CordonsAllNodesFirst(t *testing.T) {
 	}
 }
 
+func TestNodeDrain_WithinCordonsAllNodesAndSaysThatTheCoordinatorIsOld(t *testing.T) {
+	server := operatortest.New(t)
+	r := fermata(t, server, "node", "drain", "node[1-2]", "--within", "2m")
+	got := changesOf(server)
+	slices.Sort(got[min(2, len(got)):]) // the drains begin at once
+	want := []string{"cordon node1 true", "cordon node2 true", "drain node1", "drain node2"}
+	if !slices.Equal(got, want) || !strings.Contains(r.stderr, "too old for --within") {
+		t.Errorf("requests %q, %q; want %q and a warning", got, r.stderr, want)
+	}
+}
+
+// The server knows no final checkpoints, like a coordinator of an earlier release.
+func TestCheckpoint_ThenStopSucceedsOnlyWithEvidence(t *testing.T) {
+	for flags, want := range map[string]fault.Class{
+		"stop": fault.Aborted, "halt": fault.Invalid, "stop --wait=false": fault.Invalid, "stop --cut coloured": fault.Invalid,
+	} {
+		r := fermata(t, operatortest.New(t), strings.Fields("checkpoint demo --then "+flags)...)
+		if r.status != want.ExitCode() {
+			t.Errorf("--then %s: status %d, %q; want %s", flags, r.status, r.stderr, want)
+		}
+	}
+}
+
 func TestNodeCommands_ChangeNothingForAWrongList(t *testing.T) {
 	for list, want := range map[string]fault.Class{
 		"node[1-3]": fault.NotFound, "node[2-1]": fault.Invalid, ",": fault.Invalid, "n[1-999999999]": fault.Invalid,

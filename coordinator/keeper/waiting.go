@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/record"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/store"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -48,7 +48,7 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	switch {
 	case err == nil, ctx.Err() != nil, fault.ClassOf(err) == fault.Busy:
 		return now, err
-	case s.awaitsHolder(c):
+	case errors.Is(err, tiers.ErrGoneWithNodes): // they may only be rebooting
 		err = fault.WithHint(err, "a lost node may bring the checkpoint back; fermata restart "+c.Name+" gives it up")
 	case errors.Is(err, recovery.ErrNoCheckpoint), fault.ClassOf(err) == fault.Corrupt:
 		return now, s.endWaiting(ctx, c, err)
@@ -57,13 +57,6 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	s.room.retry = now.Add(min(firstRoomRetry<<min(s.room.failures, 8), lastRoomRetry))
 	s.room.failures++
 	return s.room.retry, s.noteWaiting(ctx, c, err)
-}
-
-// awaitsHolder reports whether the checkpoint of a waiting cluster is in the tiers, and one of their nodes is lost. That
-// may only be rebooting.
-func (s *supervisor) awaitsHolder(c store.Cluster) bool {
-	_, transient := c.Tier.Find(c.Waiting.Checkpoint)
-	return transient && slices.ContainsFunc(c.Holders(), func(node string) bool { return s.Nodes.Lost(node) != nil })
 }
 
 // changeWaiting changes the record of a cluster, if that still waits with the same checkpoint.

@@ -17,6 +17,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/text"
 	"fermata/protocol/wait"
 )
 
@@ -42,7 +43,7 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 	var own, held []store.Cluster
 	for _, c := range all {
 		switch {
-		case e.needsNode(c) && (c.State != api.ClusterState_CLUSTER_STATE_STOPPED || c.Waits()):
+		case e.needsNode(c) && (!isOver(c) || c.Waits()):
 			own = append(own, c)
 			if s, err := spec.Stored(c.Name, c.Spec); err == nil && !c.AtRest() {
 				e.cost += schedule.Cost(c, s, schedule.ReadsAll(c)).Bound()
@@ -70,6 +71,11 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 		report.Clusters = append(report.Clusters, drained("(unknown)", nil, unread))
 	}
 	return nil
+}
+
+// isOver reports whether the guests of a cluster have ended, or should have.
+func isOver(c store.Cluster) bool {
+	return c.AtRest() || c.State == api.ClusterState_CLUSTER_STATE_STOPPED
 }
 
 // needsNode reports whether a cluster has guests on the node. A job ends with any of its nodes.
@@ -139,7 +145,7 @@ func (e evacuation) park(ctx context.Context, name string) *api.DrainedCluster {
 		switch {
 		case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
 			last = fault.New(fault.Busy, "it is %s", status.Word(c.State))
-		case c.Waits(), c.State == api.ClusterState_CLUSTER_STATE_STOPPED, !e.needsNode(c):
+		case c.Waits(), isOver(c), !e.needsNode(c):
 			last = nil
 			return true, nil
 		case e.Term.Blocked(name): // as by the drain of another node
@@ -157,6 +163,9 @@ func (e evacuation) park(ctx context.Context, name string) *api.DrainedCluster {
 		}
 	}
 	entry := drained(name, taken, nil)
+	if err != nil {
+		entry.NotFinal = text.OneLine(err)
+	}
 	epoch := cmp.Or(taken.GetEpoch(), c.Waiting.Checkpoint)
 	if epoch == 0 && c.State == api.ClusterState_CLUSTER_STATE_RUNNING { // another command has moved it
 		epoch = c.Lineage.Origin

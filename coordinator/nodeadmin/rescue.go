@@ -36,7 +36,7 @@ func (r *rescue) try(ctx context.Context, c store.Cluster) (*api.Checkpoint, err
 	if order.Transient = obstacle == nil && r.cost > left/2; r.failures > 0 {
 		order.Transient = obstacle == nil && !r.tiered
 	}
-	switch r.tiered = order.Transient; {
+	switch {
 	case order.Transient:
 		r.warn(c, c.Tier.Cost, "even the tiers are too slow")
 		r.say("the repository may be too slow for cluster %s, so the tiers take it", c.Name)
@@ -46,6 +46,9 @@ func (r *rescue) try(ctx context.Context, c store.Cluster) (*api.Checkpoint, err
 		order.Deadline = time.Now().Add(left / 2)
 	}
 	taken, err := r.Operations.Park(ctx, order, r.progress)
+	if fault.ClassOf(err) != fault.Busy { // otherwise no round has begun
+		r.tiered = order.Transient
+	}
 	if fault.ClassOf(err) == fault.Deadline && time.Now().Before(order.Deadline) { // the pause budget, for example
 		r.ordinary = true
 	}

@@ -2,8 +2,12 @@ package operation
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"fermata/coordinator/deploy"
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -54,8 +58,15 @@ func (r *Runner) Relocate(ctx context.Context, cluster string, p Progress) (*api
 	}
 	f.ended(taken)
 	end()
-	_, err = o.arrive(ctx, result)
-	return taken, err
+	if _, err = o.arrive(ctx, result); err != nil {
+		return nil, err
+	}
+	for _, left := range o.up.NotEnded {
+		if slices.ContainsFunc(f.members, func(n deploy.Node) bool { return strings.HasPrefix(left, "node "+n.Name+":") }) {
+			return nil, fmt.Errorf("it was restarted from %s, but old guests may remain on %s", taken.GetId(), left)
+		}
+	}
+	return taken, nil
 }
 
 // relocateRunning is Relocate with an ordinary checkpoint, after the final one has failed with cause.

@@ -44,6 +44,9 @@ type found struct {
 // ErrGone says that a part is on none of the nodes, or only on lost ones.
 var ErrGone = errors.New("is gone")
 
+// ErrGoneWithNodes is ErrGone if lost nodes may still have the part.
+var ErrGoneWithNodes = fmt.Errorf("%w with the nodes", ErrGone)
+
 // Locate is Find with all nodes that may have parts, unless they are lost.
 func (t *Tiers) Locate(ctx context.Context, c store.Cluster, k tier.Checkpoint) (*Found, error) {
 	names := c.Holders()
@@ -107,7 +110,7 @@ func (t *Tiers) Find(ctx context.Context, c store.Cluster, k tier.Checkpoint, as
 	case doubt != nil:
 		return nil, fault.New(fault.Unavailable, "%s; %s", lack, text.OneLine(doubt))
 	case len(unasked) > 0:
-		return nil, fault.New(fault.Unavailable, "it %w with the nodes %s: %s", ErrGone, strings.Join(unasked, ", "), lack)
+		return nil, fault.New(fault.Unavailable, "it %w %s: %s", ErrGoneWithNodes, strings.Join(unasked, ", "), lack)
 	default:
 		return nil, fault.New(fault.Corrupt, "it %w: %s", ErrGone, lack)
 	}

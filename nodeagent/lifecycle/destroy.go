@@ -28,10 +28,6 @@ func (k *Keeper) Destroy(ctx context.Context, req *api.DestroyGuestsRequest) err
 //
 // Preconditions: the caller has the cluster's turn.
 func (k *Keeper) end(ctx context.Context, c *guest.Cluster) error {
-	// If the journal is full, guests that a final round keeps paused must still be resumed.
-	if err := c.Update(func(rec *journal.Cluster) { rec.Released = false }); err != nil {
-		return err
-	}
 	k.doom(ctx, c)
 	return k.destroy(ctx, c, c.EndRounds(ctx))
 }
@@ -56,7 +52,7 @@ func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) err
 		}
 	}
 	if err := c.Update(func(rec *journal.Cluster) { rec.Released = false }); err != nil {
-		return err
+		return errors.Join(err, endPaused(ctx, c))
 	}
 	c.Reset()
 	k.Faults.End(ctx, c, nil)
@@ -71,6 +67,20 @@ func (k *Keeper) destroy(ctx context.Context, c *guest.Cluster, ended error) err
 		return err
 	}
 	return k.Wire.LeaveCluster(c)
+}
+
+// endPaused ends the QEMUs of guests that cannot be destroyed in order, and that no round will resume any more. The
+// cluster may go on elsewhere from their checkpoint.
+func endPaused(ctx context.Context, c *guest.Cluster) error {
+	var errs []error
+	for _, g := range c.Guests() {
+		asking, cancel := context.WithTimeout(ctx, attachBudget)
+		if paused, _ := g.Machine.StillPaused(asking); paused { // otherwise the guest stays as it is
+			errs = append(errs, ownerOf(g.Spec).end(ctx, g.Machine))
+		}
+		cancel()
+	}
+	return errors.Join(errs...)
 }
 
 // destroyGuest removes a guest, whether it is complete or not. It only detaches from an adopted
