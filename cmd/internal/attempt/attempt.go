@@ -374,8 +374,10 @@ func (a *attempt) noteProtection(c *api.Cluster) {
 }
 
 // look notes the present state of the cluster, if a coordinator answers at once.
-func (a *attempt) look(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+func (a *attempt) look(ctx context.Context) { a.lookWithin(ctx, 2*time.Second) }
+
+func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
 	_ = a.call(ctx, func(conn Conn) error { // the earlier looks remain
 		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: a.cluster})

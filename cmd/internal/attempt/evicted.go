@@ -9,9 +9,9 @@ import (
 // errEvicted says that a node of the job leaves, and that the coordinator has saved and stopped the cluster.
 var errEvicted = errors.New("a node of the job leaves")
 
-// isEvicted asks the coordinator about that.
+// isEvicted asks the coordinator about that. Without an answer the job fails, so it waits even for a busy one.
 func (a *attempt) isEvicted(ctx context.Context) bool {
-	a.look(ctx)
+	a.lookWithin(ctx, callBudget)
 	return a.waitsWith != ""
 }
 
