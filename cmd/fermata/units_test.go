@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // unit returns the settings of a sample unit file by SECTION.KEY. If a key occurs twice, the
-// last value counts.
+// last value counts, except that those of After are joined.
 func unit(t *testing.T, path string) map[string]string {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -26,6 +27,8 @@ func unit(t *testing.T, path string) map[string]string {
 		case line == "" || strings.HasPrefix(line, "#"):
 		case strings.HasPrefix(line, "[") && strings.HasSuffix(line, "]"):
 			section = strings.Trim(line, "[]")
+		case assigns && section == "Unit" && key == "After":
+			settings["Unit.After"] += " " + value
 		case assigns && section != "":
 			settings[section+"."+key] = value
 		default:
@@ -77,18 +80,73 @@ func TestUnits_AreUnderstood(t *testing.T) {
 		if r := fermata(t, nil, strings.Fields(args)...); !strings.Contains(r.stderr, absent+"/"+name+".yaml") {
 			t.Errorf("%s: ExecStart=%s: %s", path, start, r.stderr)
 		}
-		mustrun.Need(t, mustrun.Tools)
+	}
+	mustrun.Need(t, mustrun.Tools)
+	// All at once, so that systemd finds a cycle in their order.
+	paths, err := filepath.Glob(filepath.Join("..", "..", "configs", "*.service"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, args := t.TempDir(), []string{"verify", "--man=no"}
+	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		copied := filepath.Join(t.TempDir(), filepath.Base(path))
-		if err := os.WriteFile(copied, []byte(strings.Replace(string(text), "/usr/bin/fermata", os.Args[0], 1)), 0o600); err != nil {
+		copied := filepath.Join(dir, filepath.Base(path))
+		here := strings.ReplaceAll(string(text), "/usr/bin/fermata", os.Args[0])
+		if err := os.WriteFile(copied, []byte(here), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		// systemd-analyze succeeds even if it prints warnings about unknown settings.
-		if out, err := exec.Command("systemd-analyze", "verify", "--man=no", copied).CombinedOutput(); err != nil || len(out) > 0 {
-			t.Errorf("%s: %v: %s", path, err, out)
+		args = append(args, copied)
+	}
+	// systemd-analyze succeeds even if it prints warnings about unknown settings.
+	if out, err := exec.Command("systemd-analyze", args...).CombinedOutput(); err != nil || len(out) > 0 {
+		t.Errorf("%s: %v: %s", paths, err, out)
+	}
+}
+
+// TestUnits_SaveClustersBeforeAnythingElseStops checks the order of a shutdown, which is the reverse of After=.
+func TestUnits_SaveClustersBeforeAnythingElseStops(t *testing.T) {
+	agent := unit(t, filepath.Join("..", "..", "configs", "fermata-agent.service"))
+	if !slices.Contains(strings.Fields(agent["Unit.Wants"]), "fermata-shutdown.service") {
+		t.Error("fermata-agent.service does not start fermata-shutdown.service")
+	}
+	shutdown := unit(t, filepath.Join("..", "..", "configs", "fermata-shutdown.service"))
+	for _, needed := range []string{
+		"network-online.target", "remote-fs.target", "nfs-server.service", "etcd.service", "slurmd.service",
+		"fermata-coordinator.service", "fermata-agent.service", "fermata-guests.service",
+	} {
+		if !slices.Contains(strings.Fields(shutdown["Unit.After"]), needed) {
+			t.Errorf("fermata-shutdown.service: %s may stop before the clusters are saved", needed)
+		}
+	}
+	for key, want := range map[string]string{
+		"Service.RemainAfterExit": "yes", "Service.TimeoutStopSec": "infinity",
+		// Nothing but a shutdown may stop it, not even the stop of an agent.
+		"Unit.RefuseManualStop": "yes", "Unit.Requires": "", "Unit.BindsTo": "", "Unit.PartOf": "",
+	} {
+		if shutdown[key] != want {
+			t.Errorf("fermata-shutdown.service: %s=%q, want %q", key, shutdown[key], want)
+		}
+	}
+}
+
+// TestUnits_ReturnAndLeave runs the commands of the shutdown's unit as far as reading the configuration file.
+func TestUnits_ReturnAndLeave(t *testing.T) {
+	shutdown := unit(t, filepath.Join("..", "..", "configs", "fermata-shutdown.service"))
+	absent := filepath.Join(t.TempDir(), "absent")
+	name, value, _ := strings.Cut(shutdown["Service.Environment"], "=")
+	expand := strings.NewReplacer("/etc/fermata/", absent+"/", "${"+name+"}", value)
+	for key, want := range map[string]string{
+		"Service.ExecStart": "-/usr/bin/fermata node return ", "Service.ExecStop": "/usr/bin/fermata node leave ",
+	} {
+		if !strings.HasPrefix(shutdown[key], want) {
+			t.Fatalf("%s=%s, want %s", key, shutdown[key], want)
+		}
+		args := strings.Fields(expand.Replace(shutdown[key]))[1:]
+		if r := fermata(t, nil, args...); !strings.Contains(r.stderr, absent+"/agent.yaml") {
+			t.Errorf("%s=%s: %s", key, shutdown[key], r.stderr)
 		}
 	}
 }

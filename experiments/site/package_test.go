@@ -51,9 +51,12 @@ func TestPackages_HaveTheFilesOfMakeInstall(t *testing.T) {
 	if foreign != "" {
 		t.Errorf("the rpm package owns\n%s", foreign)
 	}
-	for _, name := range []string{"man/man1/fermata-cluster-start.1.gz", "bash-completion/completions/fermata"} {
-		if !slices.Contains(strings.Fields(want), "/usr/share/"+name) {
-			t.Errorf("/usr/share/%s is not installed", name)
+	for _, name := range []string{
+		"share/man/man1/fermata-cluster-start.1.gz", "share/bash-completion/completions/fermata",
+		"lib/systemd/system/fermata-shutdown.service", "share/man/man1/fermata-node-leave.1.gz",
+	} {
+		if !slices.Contains(strings.Fields(want), "/usr/"+name) {
+			t.Errorf("/usr/%s is not installed", name)
 		}
 	}
 	for _, name := range []string{"usr/bin/fermata", "usr/lib/fermata/fermata-guest"} {
