@@ -94,6 +94,7 @@ type Node struct {
 	Alive             bool   `json:"alive"`
 	KVM               bool   `json:"kvm"`
 	RepositoryProblem string `json:"repository_problem"`
+	Cordon            string `json:"cordon"`
 }
 
 // Operations is printed by "operations list".

@@ -40,7 +40,7 @@ const clockScript = `cc -shared -fPIC -O2 -Wall -o "$1/` + slowClock + `" experi
 const mediaScript = `media=$1/media
 mkdir -p "$media/guests" "$media/source/build"
 cp "$1/` + keyFile + `" build/package/*.{deb,rpm} "$media"
-cp build/guest/{vmlinuz,initrd.img} "$media/guests"
+cp build/guest/{vmlinuz,initrd.img,initrd-small.img} "$media/guests"
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -xC "$media/source"
 [ "$2" = true ] || CGO_ENABLED=0 go test -c -o "$media" ./nodeagent/capture ./vmm/qemu/ramblock
 cp build/fermata build/fermata-guest "$media/source/build"
@@ -71,7 +71,7 @@ func (s *site) build(ctx context.Context) error {
 	all.Go(func() error {
 		// QEMU 7.2 emulates SVM, too, but the machines' kernel has crashed under it.
 		script := "make qemu-newer\n" + clockScript + media
-		return s.onHost(building, script, s.dir, fmt.Sprint(s.short))
+		return s.onHost(building, script, s.dir, fmt.Sprint(s.short || s.reboot))
 	})
 	if err := all.Wait(); err != nil {
 		return err

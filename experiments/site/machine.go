@@ -109,6 +109,22 @@ func prefer(pid int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(strconv.Itoa(nice)), 0)
 }
 
+// goDown runs "systemctl reboot" or "systemctl poweroff", and returns when the machine is off. The emulator ends in
+// both cases.
+func (m *machine) goDown(ctx context.Context, verb string) error {
+	// With a timer, the login that gives the command can still end in good order.
+	if err := m.do(ctx, "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl "+verb); err != nil {
+		return err
+	}
+	select {
+	case <-m.off:
+		m.powerOff()
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for the shutdown of %s: %w", m.name, ctx.Err())
+	}
+}
+
 // powerOff pulls the plug.
 func (m *machine) powerOff() {
 	if m.process != nil {

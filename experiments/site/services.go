@@ -111,7 +111,8 @@ func (s *site) replacePackage(ctx context.Context) error {
 var waiting = regexp.MustCompile(`Waiting for process|fermata.* timed out`)
 
 // shutDown checks that systemd ends guests and data plane at once with their unit. Otherwise it would wait for them
-// there or at the very end, and say so on the console.
+// there or at the very end, and say so on the console. It masks the unit that would save and end the guests
+// before that; rebootSteps try that one.
 func (s *site) shutDown(ctx context.Context) error {
 	if !s.short {
 		if err := s.restart(ctx, "--on "+s.head.name); err != nil {
@@ -122,20 +123,18 @@ func (s *site) shutDown(ctx context.Context) error {
 	for _, m := range s.machines[1:] {
 		m.powerOff()
 	}
-	err := s.head.do(ctx, `dmesg --console-level debug; systemctl log-target kmsg; systemctl log-level warning
-systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl poweroff`)
+	err := s.head.do(ctx, `systemctl is-active fermata-shutdown; systemctl mask fermata-shutdown
+dmesg --console-level debug; systemctl log-target kmsg; systemctl log-level warning`)
 	if err != nil {
 		return err
 	}
-	select {
-	case <-s.head.off:
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := s.head.goDown(ctx, "poweroff"); err != nil {
+		return err
 	}
 	console := s.head.console()
 	if !strings.Contains(console, "Power down") || waiting.MatchString(console) {
 		return fmt.Errorf("the shutdown was not clean:\n%s", console)
 	}
-	s.show("a shutdown does not wait for guests or the data plane")
+	s.show("without fermata-shutdown.service, a shutdown does not wait for guests or the data plane")
 	return nil
 }

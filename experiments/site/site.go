@@ -85,6 +85,8 @@ func perform(ctx context.Context, o options, progress io.Writer) (shown []string
 	chosen := steps
 	if s.walk > 0 {
 		chosen = walkSteps
+	} else if s.reboot {
+		chosen = rebootSteps
 	}
 	for _, st := range chosen {
 		if st.long && s.short {
