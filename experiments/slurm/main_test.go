@@ -15,9 +15,9 @@ func TestRun_UsualEndings(t *testing.T) {
 // TestLong_Slurm adds keys, two users, preemption, PBS and LSF. It takes about 3 minutes.
 func TestLong_Slurm(t *testing.T) { wantNoFindings(t, "-quick") }
 
-// TestLong_JobResults has the jobs that run a script in their guests. It takes about 4 minutes.
+// TestLong_JobResults has the jobs that run a script in their guests. It takes about 5 minutes.
 func TestLong_JobResults(t *testing.T) {
-	wantNoFindings(t, "-scenarios=results,results left,guest resets")
+	wantNoFindings(t, "-scenarios=results,results left,guest resets,node leaves")
 }
 
 func wantNoFindings(t *testing.T, choice string) {

@@ -51,6 +51,7 @@ var scenarios = []scenario{
 	{"array", true, array},
 	{"preemption", true, preemption},
 	{"drain", true, drain},
+	{"node leaves", true, nodeLeaves},
 	{"node dies", true, func(t *trial) { nodeDies(t) }},
 	{"node cut off", true, nodeCutOff},
 	{"node reboots", true, nodeReboots},
@@ -82,6 +83,7 @@ func walltime(t *trial) {
 	j.awaitText("the job's time is nearly over")
 	j.resumes(j.step(), func() {})
 	j.succeeds()
+	j.hasRepeatedNothing()
 }
 
 // warningSignal: Slurm sends SIGUSR1 soon after the start, long before the last checkpoint is due.
@@ -139,6 +141,7 @@ func cancel(t *trial) {
 	t.run(site.Head, j.user, "scancel", j.id)
 	j.ends("CANCELLED", -1)
 	t.require(savedLine.MatchString(j.output()), "the job has taken no last checkpoint")
+	j.hasRepeatedNothing()
 	t.await("the cluster to stop", func() bool { return t.show(j.cluster(j.id)).State == "stopped" })
 	t.refused("runs only inside a batch job", site.Head, site.Root, "fermata", "restart", j.cluster(j.id))
 	t.require(j.field("State") == "CANCELLED", "the job has come back")
@@ -280,6 +283,7 @@ func preemption(t *trial) {
 		t.admin("scancel", urgent.id)
 	})
 	j.succeeds()
+	j.hasRepeatedNothing()
 }
 
 // drain: an administrator moves the job away from a node.

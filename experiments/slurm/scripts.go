@@ -19,11 +19,16 @@ guests: [{name: g1, memory: 128MiB, cloud_init: {user_data: "#!/bin/sh\nmount --
 
 // submitScript submits a job that runs a line of the shell in one guest. name must differ between the scenarios.
 func (t *trial) submitScript(name, line string, flags ...string) *job {
+	return t.sbatch(site.Bob, t.scriptJob(name, line, flags...)...)
+}
+
+// scriptJob returns the arguments of sbatch for that job.
+func (t *trial) scriptJob(name, line string, flags ...string) []string {
 	files, image := filepath.Join(t.Home(site.Bob), name), quick.Image{Name: name}
 	t.must(quick.Build(t.ctx, t.GuestDir, files, image))
 	spec := t.write(site.Bob, fmt.Sprintf(scriptSpec, image.Guest(files)))
 	args := append([]string{t.Sample("slurm/job.sh"), spec, "--dir", "/data/run"}, flags...)
-	return t.sbatch(site.Bob, append(args, "--", "sh", "-c", line)...)
+	return append(args, "--", "sh", "-c", line)
 }
 
 var fetchLine = regexp.MustCompile(`in the same directory: (fermata slurm run .*)\n`)

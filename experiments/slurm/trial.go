@@ -291,6 +291,16 @@ func (j *job) hasResult() {
 	j.t.require(strings.Contains(j.output(), fmt.Sprintf("g1: result %d\n", j.work.result())), "job %s lacks the result %d", j.id, j.work.result())
 }
 
+// hasRepeatedNothing checks that each last checkpoint was final, and that the guests have done no step twice.
+func (j *job) hasRepeatedNothing() {
+	j.t.require(!strings.Contains(j.output(), "not final"), "a last checkpoint of job %s was not final", j.id)
+	last := 0
+	for _, step := range steps(j.output()) {
+		j.t.require(step > last, "job %s has done step %d after step %d", j.id, step, last)
+		last = step
+	}
+}
+
 // show returns what an operator sees of a cluster.
 func (t *trial) show(cluster string) (s printed.Cluster) {
 	t.must(t.Fermata(t.ctx, &s, "cluster", "show", cluster))
