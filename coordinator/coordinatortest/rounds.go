@@ -111,6 +111,9 @@ func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.S
 		if err != nil {
 			return err
 		}
+		if id.GetEpoch() == 0 {
+			return fault.New(fault.Invalid, "round: epoch missing")
+		}
 		switch reply.Ended = c.final == id.GetEpoch(); {
 		case c.member == nil:
 		case in.GetResume():

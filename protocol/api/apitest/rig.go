@@ -33,11 +33,13 @@ const (
 	persist    call = "PersistRound"
 	commit     call = "FinishRound(committed)"
 	abort      call = "FinishRound(aborted)"
+	prolong    call = "StayRound"
+	resume     call = "StayRound(resume)"
 )
 
 var (
 	callsForGuests = []call{stepClocks, release, prepare, cut, persist, commit, abort} // they need existing guests
-	fencedCalls    = append([]call{create, destroy}, callsForGuests...)
+	fencedCalls    = append([]call{create, destroy, prolong, resume}, callsForGuests...)
 )
 
 // rig calls a node over gRPC as one coordinator does in one epoch. A changed copy of a rig sends other
@@ -49,6 +51,7 @@ type rig struct {
 	fence  *api.Fence
 	epoch  uint64
 	cut    api.Cut
+	stay   time.Duration
 }
 
 // newRig serves the node on loopback and returns a rig for its first round.
@@ -128,11 +131,14 @@ func (r rig) send(c call) (any, error) {
 		return r.client.DestroyGuests(ctx, &api.DestroyGuestsRequest{Fence: r.fence, Cluster: r.Cluster})
 	case prepare:
 		ms := uint64(budget.Milliseconds())
-		return r.client.PrepareRound(ctx, &api.PrepareRoundRequest{Round: round, Nodes: []string{r.Name}, Cut: r.cut, PauseBudgetMs: ms, SkewBudgetMs: ms})
+		return r.client.PrepareRound(ctx, &api.PrepareRoundRequest{Round: round, Nodes: []string{r.Name}, Cut: r.cut, PauseBudgetMs: ms, SkewBudgetMs: ms,
+			StayMs: uint64(r.stay.Milliseconds())})
 	case cut:
 		return r.client.CutRound(ctx, &api.CutRoundRequest{Round: round})
 	case persist:
 		return last(r.client.PersistRound(ctx, &api.PersistRoundRequest{Round: round}))
+	case prolong, resume:
+		return r.client.StayRound(ctx, &api.StayRoundRequest{Round: round, Resume: c == resume})
 	default:
 		return r.client.FinishRound(ctx, &api.FinishRoundRequest{Round: round, Committed: c == commit})
 	}

@@ -45,6 +45,10 @@ func Run(t *testing.T, newNode func(*testing.T) Node) {
 		{"RepeatedStartChangesNothing", repeatedStart},
 		{"OtherGuestsAreRefused", otherGuests},
 		{"DestroyEndsGuestsAndRound", destroyInRound},
+		{"FinalRoundKeepsGuestsUntilTheyEnd", stayUntilEnd},
+		{"ResumedGuestsAreNotFinal", stayAndResume},
+		{"OnlyAStoredFinalRoundEndsGuestsUnrun", endWithoutStay},
+		{"SuccessorCanOnlyResume", stayUnderSuccessor},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -93,7 +97,7 @@ func callsOutOfOrder(r rig) {
 }
 
 func malformedCalls(r rig) {
-	r.in(0).want(fault.Invalid, prepare, cut, persist, abort)
+	r.in(0).want(fault.Invalid, prepare, cut, persist, abort, prolong, resume)
 	r.as(0, 1).want(fault.Invalid, fencedCalls...)
 	r.as(1, 0).want(fault.Invalid, fencedCalls...)
 	otherNode, otherCluster := r, r
