@@ -211,14 +211,17 @@ func (c *Cluster) SetRounds(r Rounds) {
 }
 
 // Doom must be called before guests are ended. Those that a final round keeps paused then do not run once more.
-func (c *Cluster) Doom(ctx context.Context) {
+// It reports whether there are such guests, which the caller must not resume either.
+func (c *Cluster) Doom(ctx context.Context) bool {
 	if r := c.Rounds(); r != nil {
 		if e := r.GiveUpGuests(ctx); e != 0 {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			c.final = e
+			return true
 		}
 	}
+	return false
 }
 
 // EndedAt reports whether this agent has doomed guests that had not run since the cut of a round.

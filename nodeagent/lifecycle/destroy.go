@@ -32,10 +32,11 @@ func (k *Keeper) end(ctx context.Context, c *guest.Cluster) error {
 	return k.destroy(ctx, c, c.EndRounds(ctx))
 }
 
-// doom keeps rounds and injected faults from resuming guests that are about to end.
-func (k *Keeper) doom(ctx context.Context, c *guest.Cluster) {
+// doom keeps rounds and injected faults from resuming guests that are about to end. Its result is that of
+// Cluster.Doom.
+func (k *Keeper) doom(ctx context.Context, c *guest.Cluster) bool {
 	k.Faults.Halt(c) // the end of a fault may be waiting for the round
-	c.Doom(ctx)
+	return c.Doom(ctx)
 }
 
 // destroy destroys the cluster's guests. ended is the error with which the cluster's rounds have

@@ -87,7 +87,7 @@ func (k *Keeper) keepable(ctx context.Context, g *guest.Guest, spec *api.GuestSp
 	ctx, cancel := context.WithTimeout(ctx, guest.StatusBudget)
 	defer cancel()
 	status, err := g.Machine.Status(ctx)
-	if err != nil || status != vmm.StatusRunning && status != vmm.StatusPaused { // as by a fault or a final round
+	if err != nil || status != vmm.StatusRunning && !(status == vmm.StatusPaused && g.Held()) {
 		return errors.Join(errors.New("it does not run"), err)
 	}
 	if g.Machine.State().Fingerprint.GenerationID != saved.GenerationID { // QEMU would write its own into the memory
@@ -162,6 +162,8 @@ func (k *Keeper) checkInPlace(
 	return all, group.Wait()
 }
 
+var errFinal = errors.New("it must not run after its final checkpoint")
+
 // retire ends the cluster's present incarnation on this node, for that of req. It destroys the guests, except those
 // that can be put back in place. These are paused, and no longer part of the cluster. The result is as for surveyAll,
 // and the caller must pass the kept guests on or destroy them, also after an error.
@@ -174,7 +176,9 @@ func (k *Keeper) retire(
 	for _, spec := range req.Guests {
 		names = append(names, spec.Name)
 	}
-	k.doom(ctx, c)
+	if k.doom(ctx, c) { // a guest that is put back in place runs for a moment first
+		return slices.Repeat([]earlier{{notKept: errFinal}}, len(req.Guests)), k.destroy(ctx, c, c.EndRounds(ctx))
+	}
 	spoilt := k.Faults.End(ctx, c, names) // before the rounds, because one may wait for them
 	if ended := c.EndRounds(ctx); ended != nil {
 		return slices.Repeat([]earlier{{notKept: ended}}, len(req.Guests)), k.destroy(ctx, c, ended)
