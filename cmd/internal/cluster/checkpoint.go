@@ -185,12 +185,12 @@ func notFinal(req *api.CheckpointRequest, taken *api.Checkpoint) error {
 	if !req.GetThenStop() || taken.GetFinal() {
 		return nil
 	}
-	guests := "the guests have ended"
+	guests, hint := "the guests have ended", "fermata restart "+req.GetCluster()+" goes on from it"
 	if !taken.GetStopped() {
-		guests = "the cluster was not stopped"
+		guests, hint = "the cluster was not stopped", "the checkpoint is kept; try again"
 	}
-	return fault.New(fault.Aborted, "%s was taken, but is not final, and %s: %s", taken.GetId(), guests,
-		cmp.Or(taken.GetNotFinal(), "the coordinator is too old for --then stop"))
+	return fault.WithHint(fault.New(fault.Aborted, "%s was taken, but is not final, and %s: %s", taken.GetId(), guests,
+		cmp.Or(taken.GetNotFinal(), "the coordinator is too old for --then stop")), hint)
 }
 
 func (o *operator) printCheckpoint(result *api.Event) error {
