@@ -3,6 +3,8 @@ package main
 import (
 	"strconv"
 	"testing"
+
+	"fermata/experiments/walk/internal/model"
 )
 
 // walkFrom takes 100 steps with each of three seeds. The logs of a seed that fails outlast the test.
@@ -44,3 +46,16 @@ func TestLong_Walk9(t *testing.T) { walkFrom(t, 25) }
 
 // TestLong_Walk10 takes about 6 minutes.
 func TestLong_Walk10(t *testing.T) { walkFrom(t, 28) }
+
+// TestLong_RepeatedWork calls ordinary checkpoints final ones, which the walk must notice. It takes about 1 minute.
+func TestLong_RepeatedWork(t *testing.T) {
+	o := prepared(t)
+	for _, l := range []lie{
+		{model.WrongInstant, "final", "checkpoint",
+			`out=$($f checkpoint w -o json); sleep 1; $f cluster stop w >&2; echo "{\"final\": true, ${out#?}"`},
+		{model.WrongInstant, "node-drain", "node", `[ $2 = drain ] || exec $f "$@"
+			{ $f checkpoint w; sleep 1; $f rollback w; } >&2; echo '{"clusters": [{"name": "w", "final": true}]}'`},
+	} {
+		t.Run(l.step, func(t *testing.T) { l.wantFound(t, o) })
+	}
+}

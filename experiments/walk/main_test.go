@@ -58,37 +58,41 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// TestWalk_FindsWhatIsWrong puts a script in front of the real binary, which changes what a command does.
+// lie is a script in front of the real binary, which changes what a command does.
+type lie struct {
+	want          model.Kind
+	step, command string
+	instead       string // $f is the binary, with the flag for the rig
+}
+
+func (l lie) wantFound(t *testing.T, o options) {
+	t.Parallel()
+	cfg := o.Config
+	cfg.Fermata, cfg.Script = filepath.Join(t.TempDir(), "fermata"), []plan.Move{{Step: l.step}}
+	cfg.Settings = plan.Settings{
+		Nodes: []plan.Memory{plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 16,
+	}
+	script := "#!/bin/sh -e\nf=" + o.Fermata + "\n" +
+		`[ "$3" = ` + l.command + ` ] || exec $f "$@"; f="$f $1 $2"; shift 2; ` + l.instead
+	if err := os.WriteFile(cfg.Fermata, []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	out, err := walkSeed(t.Context(), cfg, t.Output())
+	if err != nil || out.Finding == nil || out.Finding.Kind != l.want {
+		t.Errorf("found %v, %v; want %s", out.Finding, err, l.want)
+	}
+}
+
 func TestWalk_FindsWhatIsWrong(t *testing.T) {
 	o := prepared(t)
-	for _, c := range []struct {
-		want          model.Kind
-		step, command string
-		instead       string // $f is the binary, with the flag for the rig
-	}{
+	for _, l := range []lie{
 		{model.WrongInstant, "rollback", "rollback", `$f "$@" --dry-run`},
 		{model.WrongData, "rollback", "rollback",
 			`$f "$@" --lazy=false; $f inject w flip --guests g2 --memory 0x400000+4MiB >&2`},
 		{model.Rebooted, "rollback", "rollback", `$f "$@"; $f inject w reset --guests g2 >&2`},
 		{model.LostCheckpoint, "compact", "repo", `$f checkpoints delete w@2`},
 	} {
-		t.Run(string(c.want), func(t *testing.T) {
-			t.Parallel()
-			cfg := o.Config
-			cfg.Fermata, cfg.Script = filepath.Join(t.TempDir(), "fermata"), []plan.Move{{Step: c.step}}
-			cfg.Settings = plan.Settings{
-				Nodes: []plan.Memory{plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 16,
-			}
-			script := "#!/bin/sh -e\nf=" + o.Fermata + "\n" +
-				`[ "$3" = ` + c.command + ` ] || exec $f "$@"; f="$f $1 $2"; shift 2; ` + c.instead
-			if err := os.WriteFile(cfg.Fermata, []byte(script), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			out, err := walkSeed(t.Context(), cfg, t.Output())
-			if err != nil || out.Finding == nil || out.Finding.Kind != c.want {
-				t.Errorf("found %v, %v; want %s", out.Finding, err, c.want)
-			}
-		})
+		t.Run(string(l.want), func(t *testing.T) { l.wantFound(t, o) })
 	}
 }
 

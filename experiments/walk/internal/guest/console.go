@@ -3,6 +3,7 @@ package guest
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -39,12 +40,13 @@ type Answer struct {
 // Ask sends a request to the socket of a guest's serial port. The stamp 0 leaves the guest's stamp as it is.
 //
 // On error: the guest may have got the request, or may still get it.
-func Ask(socket string, stamp Stamp, work Work, patience time.Duration) (Answer, error) {
+func Ask(ctx context.Context, socket string, stamp Stamp, work Work, patience time.Duration) (Answer, error) {
 	conn, err := net.DialTimeout("unix", socket, patience)
 	if err != nil {
 		return Answer{}, err
 	}
 	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
 		return Answer{}, err
 	}

@@ -63,7 +63,7 @@ func (m *machine) until(stamp Stamp, work Work, fits func(Answer) bool) (a Answe
 	m.Helper()
 	waittest.Until(m.T, time.Minute, "the guest's answer", func() bool {
 		var err error
-		a, err = Ask(filepath.Join(m.dir, "console"), stamp, work, time.Minute)
+		a, err = Ask(m.Context(), filepath.Join(m.dir, "console"), stamp, work, time.Minute)
 		return err == nil && fits(a)
 	})
 	return a

@@ -38,6 +38,11 @@ func (m *Model) learnCheckpoints(t Turn) {
 		m.known[c.ID] = c
 	}
 	for _, c := range t.Taken {
+		for _, p := range t.Probes { // a final one has all that its guests have ever answered
+			if c.Final && p.Cluster == c.Cluster && p.Answer != nil && p.To.After(c.Cut.From) && p.To.Before(c.Cut.To) {
+				c.Cut.From = p.To.Add(1)
+			}
+		}
 		m.known[c.ID] = c
 	}
 	for _, node := range t.Wiped {

@@ -21,6 +21,9 @@ func (m *Model) learnStamps(t Turn) {
 	// A restore may use a checkpoint of what an earlier one has restored.
 	byTime := func(a, b Restore) int { return a.From.Compare(b.From) }
 	for _, r := range slices.SortedFunc(slices.Values(t.Restores), byTime) {
+		if r.Final {
+			continue
+		}
 		for _, name := range m.guests {
 			var stamps []guest.Stamp
 			for _, c := range m.sources(t, r) {

@@ -48,6 +48,22 @@ func TestJudge(t *testing.T) {
 	lossy := func(t *Turn) { t.Lossy = true }
 	ticks := func(t *Turn) { t.Ticking = []string{"w"} }
 	drains := func(t *Turn) { t.Drained = []string{"w"} }
+	// The guest answers while w@11 is taken.
+	runsOn := func(final bool) change {
+		return func(t *Turn) {
+			c := taken(11, false)
+			c.Cut.To, c.Final = at(13).To, final
+			t.Taken, t.Listed = []Checkpoint{c}, []Checkpoint{s3, s5, c}
+			t.Probes = append(probe(12, guest.Answer{Stamp: 8}), t.Probes...)
+			t.Restores = []Restore{{Span: at(15), Cluster: "w", Source: c.ID, Done: true}}
+		}
+	}
+	moves := func(final bool) change {
+		return func(t *Turn) {
+			t.Probes = append(probe(12, guest.Answer{Stamp: 8}), t.Probes...)
+			t.Restores = []Restore{{Span: Span{From: at(11).From}, Cluster: "w", Source: Fresh, Final: final}}
+		}
+	}
 	gap := func(s guest.Stamp) change { return says(guest.Answer{Stamp: 8, Gap: [2]guest.Stamp{s, s}}) }
 	for _, c := range []struct {
 		name string
@@ -69,6 +85,12 @@ func TestJudge(t *testing.T) {
 		{"failed rollback to elsewhere", WrongInstant, []change{restores("w@5", Named), fails, stamped(2)}},
 		{"checkpoint between rollbacks", "",
 			[]change{restores("w@3", Named), restores("w@12", Named), lists(s3, s5, taken(12, false)), stamped(2)}},
+		{"checkpoint repeats work", "", []change{runsOn(false)}},
+		{"final one repeats work", WrongInstant, []change{runsOn(true)}},
+		{"final one repeats none", "", []change{stamped(12), runsOn(true)}},
+		{"move repeats work", "", []change{moves(false)}},
+		{"final move repeats work", WrongInstant, []change{moves(true)}},
+		{"final move repeats none", "", []change{stamped(12), moves(true)}},
 		{"frame lost", WrongFrames, []change{gap(8)}},
 		{"frame lost in a fault", "", []change{gap(8), lossy}},
 		{"frame lost after a fault", WrongFrames, []change{gap(19), lossy}},

@@ -41,6 +41,7 @@ type Checkpoint struct {
 	Cut         Span
 	Transient   bool
 	Labelled    bool
+	Final       bool // Cut is the span of a command which has reported that no guest ran after the cut
 }
 
 // Choice says who has chosen the checkpoint of a restore.
@@ -63,6 +64,7 @@ type Restore struct {
 	Source  string // ID of the checkpoint; empty: unknown
 	Choice  Choice
 	Done    bool // otherwise, it may or may not have happened
+	Final   bool // its source is a Fresh one after which no guest has run, so it undoes nothing
 }
 
 // Boot is an attempt to boot a guest.

@@ -124,19 +124,3 @@ func (w *walker) newName(prefix string) (name string) {
 	w.note(func(*turn) { w.named++; name = fmt.Sprint(prefix, w.named) })
 	return name
 }
-
-func (a *act) drainNode() error {
-	node := a.guest().GetNode()
-	a.note(func(t *turn) {
-		t.cordoned = append(t.cordoned, node)
-		for _, c := range a.clusters {
-			t.Restores = append(t.Restores, model.Restore{
-				Span: model.Span{From: time.Now()}, Cluster: c.GetName(), Source: model.Fresh, Choice: model.Latest,
-			})
-		}
-	})
-	_, err := a.call(command{line: "node drain " + node, failed: func(time.Time) {
-		a.note(func(t *turn) { t.mayFall = true })
-	}})
-	return err
-}

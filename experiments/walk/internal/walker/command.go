@@ -63,6 +63,9 @@ type report struct {
 	Branches         []report
 	Existed          bool
 	Kept             []string `json:"kept_checkpoints"`
+	Final            bool
+	Clusters         []drained
+	Nodes            []struct{ Clusters []drained }
 
 	span model.Span // of the command
 }

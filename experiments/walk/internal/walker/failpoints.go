@@ -26,7 +26,8 @@ var (
 	transientPoints = slices.DeleteFunc(failpoint.Points(), func(p failpoint.Point) bool {
 		return slices.Contains(restorePoints, p) || slices.Contains(drainPoints, p)
 	})
-	roundPoints = slices.DeleteFunc(slices.Clone(transientPoints), failpoint.Point.NeedsTier)
+	roundPoints   = slices.DeleteFunc(slices.Clone(transientPoints), failpoint.Point.NeedsTier)
+	plannedPoints = slices.Concat(roundPoints, restorePoints)
 )
 
 // failAtPoint makes a daemon fail or die at a point of the first step, or cancels that step there. It counts as

@@ -29,7 +29,7 @@ func (a *act) followConsole() error {
 	}()
 	keepsUp := func() error {
 		c := a.clusterNamed(a.cluster)
-		answer, err := a.probe(c, c.GetGuests()[0], 0, 0)
+		answer, err := a.probe(a.ctx, c, c.GetGuests()[0], 0, 0)
 		if err != nil {
 			return errSkipped
 		}

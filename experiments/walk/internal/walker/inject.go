@@ -63,7 +63,7 @@ func (a *act) expectBoot(victim string) {
 func (a *act) crashGuest() error {
 	g := a.guest()
 	a.expectBoot(g.GetName())
-	if _, err := a.probe(a.clusterNamed(a.cluster), g, 0, guest.Crash); err != nil {
+	if _, err := a.probe(a.ctx, a.clusterNamed(a.cluster), g, 0, guest.Crash); err != nil {
 		return errSkipped
 	}
 	a.note(func(t *turn) { t.awaited = append(t.awaited, "guest-reset") })

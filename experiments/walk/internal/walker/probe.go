@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -35,18 +36,18 @@ func (w *walker) probeAll(ctx context.Context, work guest.Work) error {
 		for _, g := range c.GetGuests() {
 			all.Go(func() error {
 				// A new stamp whose answer gets lost would wipe out the evidence.
-				if _, err := w.probe(c, g, 0, 0); err != nil {
+				if _, err := w.probe(ctx, c, g, 0, 0); err != nil {
 					return err
 				}
-				a, err := w.probe(c, g, stamp, work|w.dueCheck(c, g))
+				a, err := w.probe(ctx, c, g, stamp, work|w.dueCheck(c, g))
 				if err != nil || a.Heard == stamp {
 					return err
 				}
-				ctx, cancel := context.WithTimeoutCause(ctx, w.patience()/10,
+				hearing, cancel := context.WithTimeoutCause(ctx, w.patience()/10,
 					fmt.Errorf("guest %s of %s gets no frames", g.GetName(), c.GetName()))
 				defer cancel()
-				return wait.Backoff(ctx, 20*time.Millisecond, 200*time.Millisecond, func() (bool, error) {
-					a, err := w.probe(c, g, 0, 0)
+				return wait.Backoff(hearing, 20*time.Millisecond, 200*time.Millisecond, func() (bool, error) {
+					a, err := w.probe(ctx, c, g, 0, 0)
 					return a.Heard == stamp, err
 				})
 			})
@@ -81,10 +82,12 @@ func incarnation(c *api.Cluster, g *api.GuestStatus) string {
 }
 
 // probe sends a guest one request.
-func (w *walker) probe(c *api.Cluster, g *api.GuestStatus, stamp guest.Stamp, work guest.Work) (guest.Answer, error) {
+func (w *walker) probe(
+	ctx context.Context, c *api.Cluster, g *api.GuestStatus, stamp guest.Stamp, work guest.Work,
+) (guest.Answer, error) {
 	p := model.Probe{Span: model.Span{From: time.Now()}, Cluster: c.GetName(), Guest: g.GetName(), Stamp: stamp}
 	defer w.note(func(t *turn) { t.Probes = append(t.Probes, p) })
-	a, err := guest.Ask(w.rig.Console(g.GetNode(), p.Cluster, p.Guest), stamp, work, w.patience()/10)
+	a, err := guest.Ask(ctx, w.rig.Console(g.GetNode(), p.Cluster, p.Guest), stamp, work, w.patience()/10)
 	if err != nil {
 		return a, fmt.Errorf("guest %s of %s does not answer: %w", p.Guest, p.Cluster, err)
 	}
@@ -103,10 +106,33 @@ func (a *act) letRun() error {
 		a.sleep(100 * time.Millisecond)
 		stamp, work := a.nextStamp(), drawWork(a.rand)&^guest.Check
 		for _, g := range c.GetGuests() {
-			if _, err := a.probe(c, g, stamp, work); err != nil {
+			if _, err := a.probe(a.ctx, c, g, stamp, work); err != nil {
 				return nil // it has to answer only at rest
 			}
 		}
 	}
 	return nil
+}
+
+// stampAll keeps giving stamps to each guest of all clusters, until it fails to answer or end is called. A guest that
+// runs on after a cut thus answers with stamps that the checkpoint lacks.
+func (a *act) stampAll() (end func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(a.ctx))
+	work := drawWork(a.rand) & guest.WriteDisks
+	var all sync.WaitGroup
+	for _, c := range a.clusters {
+		for _, g := range c.GetGuests() {
+			all.Go(func() {
+				for wait.For(ctx, 25*time.Millisecond) == nil {
+					if _, err := a.probe(ctx, c, g, a.nextStamp(), work); err != nil {
+						return
+					}
+				}
+			})
+		}
+	}
+	return func() {
+		cancel()
+		all.Wait()
+	}
 }

@@ -28,10 +28,25 @@ func (a *act) take(flags ...string) error {
 	a.note(func(t *turn) {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
-			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "",
+			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
 		})
 	})
 	return nil
+}
+
+// final stops the cluster with a final checkpoint, and restarts it.
+func (a *act) final() error {
+	flags := a.checkpointFlags()
+	if a.Settings.TierMiB > 0 && a.oneIn(3) {
+		flags += " --transient"
+	}
+	a.note(func(t *turn) { t.mayFall = true })
+	end := a.stampAll()
+	err := a.take("--then stop", flags)
+	if end(); err != nil {
+		return err
+	}
+	return a.restore("restart", "", a.loading()+a.pick("", a.placement()))
 }
 
 func (a *act) checkpointInBackground() error {
