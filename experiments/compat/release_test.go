@@ -3,13 +3,13 @@ package compat
 import (
 	"bytes"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
 
+	"fermata/experiments/internal/release"
 	"fermata/experiments/labrun"
 	"fermata/protocol/mustrun"
 )
@@ -72,12 +72,8 @@ func output(t *testing.T, dir, program string, args ...string) []byte {
 // sourceOf unpacks a commit into a temporary directory.
 func sourceOf(t *testing.T, commit string) string {
 	t.Helper()
-	if err := exec.Command("git", "cat-file", "-e", commit).Run(); err != nil {
-		t.Fatalf("find commit %s: %v; this needs the history of the repository: git fetch --unshallow", commit, err)
-	}
-	dir, archive := t.TempDir(), filepath.Join(t.TempDir(), "source.tar")
-	output(t, top, "git", "archive", "-o", archive, commit)
-	output(t, dir, "tar", "-xf", archive)
+	dir := t.TempDir()
+	must(t, release.Unpack(t.Context(), top, commit, dir))
 	return dir
 }
 
@@ -89,16 +85,8 @@ func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	path, err := filepath.Abs(filepath.Join(top, "build", "compat", commit, "fermata"))
+	path, err := release.Binary(t.Context(), top, commit, t.TempDir())
 	must(t, err)
-	if _, err := os.Stat(path); err == nil {
-		return path
-	}
-	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
-	// With -trimpath, the packages that both versions share come from the build cache. The name appears last, so
-	// that an interrupted build leaves no half of a binary.
-	output(t, sourceOf(t, commit), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", path+".part", "./cmd/fermata")
-	must(t, os.Rename(path+".part", path))
 	return path
 }
 

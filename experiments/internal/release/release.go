@@ -1,0 +1,55 @@
+// Package release gets the source and the program of an earlier commit. In all functions, top is the top of this source
+// tree.
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+)
+
+// Unpack writes the files of a commit to the directory dir.
+func Unpack(ctx context.Context, top, commit, dir string) error {
+	if err := run(ctx, top, "git", "cat-file", "-e", commit); err != nil {
+		return fmt.Errorf("find commit %s: %w; this needs the history of the repository: git fetch --unshallow", commit, err)
+	}
+	archive := filepath.Join(dir, "source.tar")
+	if err := run(ctx, top, "git", "archive", "-o", archive, commit); err != nil {
+		return err
+	}
+	return errors.Join(run(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
+}
+
+// Binary returns the absolute path of a commit's program. Unless build/compat has it, it builds it in the empty
+// directory scratch.
+func Binary(ctx context.Context, top, commit, scratch string) (string, error) {
+	path, err := filepath.Abs(filepath.Join(top, "build", "compat", commit, "fermata"))
+	if err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), Unpack(ctx, top, commit, scratch)); err != nil {
+		return "", err
+	}
+	// With -trimpath, the packages that both versions share come from the build cache. The name appears last, so
+	// that an interrupted build leaves no half of a binary.
+	part := fmt.Sprint(path, ".part", os.Getpid())
+	if err := run(ctx, scratch, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", part, "./cmd/fermata"); err != nil {
+		return "", err
+	}
+	return path, os.Rename(part, path)
+}
+
+func run(ctx context.Context, dir, program string, args ...string) error {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+	}
+	return nil
+}
