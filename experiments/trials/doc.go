@@ -33,6 +33,8 @@
 //   - Monitoring: Does each alert fire in a real Prometheus, and has each panel data? Is a checkpoint one trace?
 //   - Certificates: Can a viewer only read? Does a revocation reach every daemon, and outlast etcd?
 //   - Hooks_: Can hooks leave a guest frozen?
+//   - Planned_: Does a final checkpoint or a drain repeat no work, inside or outside? Do guests run again if a
+//     daemon dies meanwhile? Does a cluster outlast a node that leaves while the repository is slow?
 //   - Tier_ -tier-steps . -tier-hang 60s: Does the newest transient checkpoint run if a node dies at any step?
 //     Do rounds go on with a full tier or a hanging repository, and does the outside see nothing undone?
 package trials
