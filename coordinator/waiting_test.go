@@ -96,8 +96,12 @@ func TestWaiting_EndsWhenThereIsRoomUnderAnotherLeader(t *testing.T) {
 	if again := c.leave("n1"); again[0].GetCheckpointId() != first[0].GetCheckpointId() || again[0].GetWaiting() == "" {
 		t.Errorf("a repeated request reports %v, and the first %v", again, first)
 	}
+	l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Hang()) // it is being switched off
+	destroyed := l.agents["n1"].Calls(coordinatortest.Destroy)
 	l.addAgent("n2")
-	c.awaitRunning("web")
+	if c.awaitRunning("web"); l.agents["n1"].Calls(coordinatortest.Destroy) > destroyed {
+		t.Error("the restart has waited for the node that has left")
+	}
 	if len(l.agents["n2"].Running("web")) != 2 || l.memory("web", "a")[0] != 7 {
 		t.Errorf("guests %v", l.guests("web"))
 	}

@@ -48,7 +48,8 @@ func (r *Raise) destroy(ctx context.Context, plan Plan) (unended []string, err e
 			if !plan.Parts[i].Replaces(r.incarnation) {
 				needed = append(needed, v.Place())
 			}
-		} else if !store.IsJobCluster(r.Into) || len(inventory.Nodes{v}.Guests(r.Into)) > 0 { // a site has many jobs
+		} else if len(inventory.Nodes{v}.Guests(r.Into)) > 0 || !store.IsJobCluster(r.Into) && v.Info.GetCordon() == "" {
+			// A site has many jobs, and a cordoned node may be gone in a moment.
 			others = append(others, v.Place())
 		}
 	}
