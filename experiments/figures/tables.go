@@ -37,6 +37,11 @@ var details = map[string]table{
 			{"late: barrier", only("cut=barrier;slow_node=true", spread("pause_ms"))},
 			{"coloured skew", only("cut=coloured;slow_node=false", median("skew_ms"))},
 		}},
+	"final": {result: "final", command: "final", by: []string{"arm"}, columns: []column{
+		{"guest, checkpoint", label("arm")},
+		{"durable, ms", spread("durable_ms")},
+		{"new data, MiB", median("new_mib")},
+	}},
 	"pacing": {result: "pacing", command: "pacing -rounds 2", by: []string{"load"}, columns: []column{
 		{"load", label("load")},
 		{"durable, ms", only("paced=true", spread("full.durable_ms"))},
