@@ -137,7 +137,7 @@ func TestThenStop_ResumesUnderTheNextLeader(t *testing.T) {
 				t.Error("the guests run during the round")
 			}
 			l.election.Depose()
-			<-ended
+			t.Log("the first leader has answered:", <-ended)
 			l.await("the guests run", func() bool { return !l.agents["n1"].Paused("web") && !l.agents["n2"].Paused("web") })
 			next.wantGoingOn()
 		})

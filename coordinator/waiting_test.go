@@ -68,7 +68,8 @@ func TestDrainWithin_SavesAllClustersAtOnce(t *testing.T) {
 	if db := all[0]; !db.GetFinal() || db.GetProblem() != "" || !strings.Contains(db.GetWaiting(), "cordoned") {
 		t.Errorf("%v; want db to wait", db)
 	}
-	if web := all[1]; !web.GetFinal() || web.GetProblem()+web.GetWaiting() != "" || len(l.agents["n2"].Running("web")) != 2 {
+	web := all[1]
+	if !web.GetFinal() || web.GetProblem()+web.GetWaiting() != "" || len(l.agents["n2"].Running("web")) != 2 {
 		t.Errorf("%v, guests %v; want web on n2", web, l.guests("web"))
 	}
 	if cordon := c.comeBack("n1"); cordon == "" {

@@ -63,7 +63,8 @@ func TestNodeDrain_WithinCordonsAllNodesAndSaysThatTheCoordinatorIsOld(t *testin
 // The server knows no final checkpoints, like a coordinator of an earlier release.
 func TestCheckpoint_ThenStopSucceedsOnlyWithEvidence(t *testing.T) {
 	for flags, want := range map[string]fault.Class{
-		"stop": fault.Aborted, "halt": fault.Invalid, "stop --wait=false": fault.Invalid, "stop --cut coloured": fault.Invalid,
+		"stop": fault.Aborted, "halt": fault.Invalid,
+		"stop --wait=false": fault.Invalid, "stop --cut coloured": fault.Invalid,
 	} {
 		r := fermata(t, operatortest.New(t), strings.Fields("checkpoint demo --then "+flags)...)
 		if r.status != want.ExitCode() {

@@ -181,7 +181,8 @@ func (a Admin) checkMovable(ctx context.Context, c store.Cluster, node string) e
 		case g.Adopt != "":
 			return fmt.Errorf("guest %s is adopted, so only its owner can start it elsewhere", g.Name)
 		case pinned.On[g.Name] == node:
-			return fmt.Errorf("guest %s is pinned to the node; take a checkpoint, and use `fermata rollback %s --on %[1]s=NODE`", g.Name, c.Name)
+			return fmt.Errorf("guest %s is pinned to the node; take a checkpoint, and use "+
+				"`fermata rollback %s --on %[1]s=NODE`", g.Name, c.Name)
 		}
 	}
 	seen, err := a.Nodes.Inventory(ctx)

@@ -186,8 +186,8 @@ const (
 	requeueTime = 8 * time.Second
 )
 
-// follow completes the entry of a cluster that was saved. It waits until the checkpoint is durable, and the cluster runs
-// or has found no room, but not until the very end of the node's time.
+// follow completes the entry of a cluster that was saved. It waits until the checkpoint is durable, and the cluster
+// runs or has found no room, but not until the very end of the node's time.
 func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Until(e.deadline)*9/10)
 	defer cancel()

@@ -26,8 +26,8 @@ type Parking struct {
 	Ordinary      bool // the guests run on after the cut, which may succeed where a barrier has not
 }
 
-// Park takes a final checkpoint of a cluster, stops it, and leaves it waiting. It stops the guests even if they have run
-// since the cut, because the node would end some of them.
+// Park takes a final checkpoint of a cluster, stops it, and leaves it waiting. It stops the guests even if they have
+// run since the cut, because the node would end some of them.
 //
 // On error: the class is busy if the cluster has to wait for its turn, or has left the node meanwhile.
 func (r *Runner) Park(ctx context.Context, order Parking, p Progress) (*api.Checkpoint, error) {

@@ -101,8 +101,8 @@ func (r *restart) planFor(
 }
 
 // place places the guests. A rollback without wishes leaves them where they run, if it can, so that they keep their
-// QEMUs. It does so even if a node has refused them, and then fails, unless they have been ended already. limits hold in
-// either case.
+// QEMUs. It does so even if a node has refused them, and then fails, unless they have been ended already. limits hold
+// in either case.
 func (r *restart) place(s *spec.Spec, limits assign.Wishes) (assign.Layout, error) {
 	wishes, here := limits, limits
 	wishes.On, wishes.Nodes, wishes.Refused = r.req.GetOn(), r.req.GetNodes(), r.refused

@@ -21,8 +21,8 @@ const (
 	stayRenewal = stayLease / 5
 )
 
-// Stay keeps the guests of a final round paused, also beyond the round, and finds out whether they have run. Its methods
-// are about the latest round that had it in its Job.
+// Stay keeps the guests of a final round paused, also beyond the round, and finds out whether they have run. Its
+// methods are about the latest round that had it in its Job.
 //
 // Concurrency: one goroutine at a time.
 type Stay struct {

@@ -1,8 +1,8 @@
 package store
 
-// Waiting says that a cluster was saved and stopped because a node has left, and that it is to go on when there is room.
-// Its desired state is stopped meanwhile, so a leader that does not know this record keeps it stopped. The zero value
-// says that the cluster does not wait.
+// Waiting says that a cluster was saved and stopped because a node has left, and that it is to go on when there is
+// room. Its desired state is stopped meanwhile, so a leader that does not know this record keeps it stopped. The zero
+// value says that the cluster does not wait.
 type Waiting struct {
 	Checkpoint uint64 `json:"checkpoint"`       // epoch of the one that has saved it
 	Node       string `json:"node"`             // that has left

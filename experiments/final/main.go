@@ -1,8 +1,9 @@
 // Command final measures how soon a final checkpoint is durable if its guest rewrites its memory on all processors. It
 // compares that with the same data from an idle guest, and with an ordinary checkpoint of the busy one.
 //
-// Each arm has labs of its own, which take turns. Every checkpoint is a full one into an empty repository. After a final
-// one, the guest is restarted eagerly. The idle guest has rewritten the same memory for a second, and then sleeps.
+// Each arm has labs of its own, which take turns. Every checkpoint is a full one into an empty repository. After a
+// final one, the guest is restarted eagerly. The idle guest has rewritten the same memory for a second, and then
+// sleeps.
 package main
 
 import (
@@ -108,7 +109,8 @@ func measure(ctx context.Context, o options, writes time.Duration, final, ordina
 	}
 	defer func() { err = errors.Join(err, lab.End()) }()
 	cpus := runtime.NumCPU()
-	app := guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: guests.Writer{MiB: o.mib, Threads: cpus, Length: writes}}
+	writer := guests.Writer{MiB: o.mib, Threads: cpus, Length: writes}
+	app := guests.Cluster{Count: 1, Work: guests.RunDirty, Writer: writer}
 	line := "FERMATA DIRTY "
 	if writes > 0 {
 		line = "FERMATA DIRTY-EXIT "

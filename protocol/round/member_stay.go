@@ -52,8 +52,8 @@ func (m *Member) Wake(e Epoch, t Token) {
 	}
 }
 
-// GiveUpGuests tells the Member that its guests are about to be ended. If they stay and their image is durable, they are
-// never resumed, and it returns true.
+// GiveUpGuests tells the Member that its guests are about to be ended. If they stay and their image is durable, they
+// are never resumed, and it returns true.
 func (m *Member) GiveUpGuests() bool {
 	if m.stay != staying || m.phase < MemberPersisted {
 		return false

@@ -222,7 +222,8 @@ func (s self) callLeader(ctx context.Context, giveUp func(error) bool, call func
 }
 
 func (s self) call(addr string, call func(api.RegistryClient) error) error {
-	conn, err := grpc.NewClient(address.Target, append(faultgrpc.DialOptions(), s.credentials, address.DialOption(addr))...)
+	options := append(faultgrpc.DialOptions(), s.credentials, address.DialOption(addr))
+	conn, err := grpc.NewClient(address.Target, options...)
 	if err != nil {
 		return fault.Wrap(fault.Invalid, err, "coordinator %s", addr)
 	}
