@@ -94,7 +94,7 @@ func TestWaiting_EndsWhenThereIsRoomUnderAnotherLeader(t *testing.T) {
 	wantFault(t, err, fault.Busy, "is waiting")
 	c.stop()
 	c = l.ready(1)
-	if again := c.leave("n1"); again[0].GetCheckpointId() != first[0].GetCheckpointId() || again[0].GetWaiting() == "" {
+	if again := c.leave("n1"); again[0].GetCheckpointId() != first[0].GetCheckpointId() || !again[0].GetFinal() {
 		t.Errorf("a repeated request reports %v, and the first %v", again, first)
 	}
 	l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Hang()) // it is being switched off
@@ -220,6 +220,21 @@ func TestDrainWithin_WarnsEarlyAndLetsGuestsRunIfTimeIsShort(t *testing.T) {
 		t.Errorf("%v, %v", all, err)
 	}
 	c.wantGoingOn()
+}
+
+func TestDrainWithin_WarnsWhenStoringTurnsOutSlow(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	release := l.agents["n1"].StoreSlowly()
+	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs})
+	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "stores too slowly"); {
+		e, err = stream.Recv()
+	}
+	release()
+	if e, err := follow(stream, err); err != nil || !e.GetDrain().GetClusters()[0].GetFinal() {
+		t.Errorf("%v, %v; want a warning, and then a final checkpoint", e, err)
+	}
 }
 
 func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -77,6 +78,7 @@ type Agent struct {
 	loginSecret []byte                       // guarded by mu
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 	amend       func(*api.NodeInfo)          // see Amend; guarded by mu
+	slow        atomic.Bool                  // see StoreSlowly
 	vendor      string                       // see SetCPUVendor; guarded by mu
 	tier        *api.NodeTier                // see UseTier; guarded by mu
 	parts       []*api.ListedPart            // in that tier; guarded by mu

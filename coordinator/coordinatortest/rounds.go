@@ -39,6 +39,12 @@ func (a *Agent) Frames(name, guest string, n uint64) {
 	a.clusters[name].guests[guest].frames = n
 }
 
+// StoreSlowly makes the node report that it hardly advances with its image, until release is called.
+func (a *Agent) StoreSlowly() (release func()) {
+	a.slow.Store(true)
+	return func() { a.slow.Store(false) }
+}
+
 // PrepareRound implements api.NodeServer.
 func (a *Agent) PrepareRound(ctx context.Context, in *api.PrepareRoundRequest) (*api.PrepareRoundReply, error) {
 	options, err := in.RoundOptions()
@@ -74,6 +80,15 @@ func (a *Agent) PersistRound(in *api.PersistRoundRequest, stream grpc.ServerStre
 	return a.meet(stream.Context(), Persist, func() error {
 		total := uint64(len(a.Guests(in.GetRound().GetCluster()))) * MemoryBytes
 		if err := stream.Send(&api.PersistRoundUpdate{TotalBytes: total}); err != nil {
+			return err
+		}
+		err := wait.Until(stream.Context(), 100*time.Millisecond, func() (bool, error) {
+			if !a.slow.Load() {
+				return true, nil
+			}
+			return false, stream.Send(&api.PersistRoundUpdate{DoneBytes: 1, TotalBytes: total})
+		})
+		if err != nil {
 			return err
 		}
 		payload, err := a.step(stream.Context(), in.GetRound(), round.Request{Call: round.CallPersist})

@@ -92,7 +92,7 @@ func (e evacuation) clear(ctx context.Context, c store.Cluster) *api.DrainedClus
 	name := c.Name
 	entry := e.exempt(ctx, c)
 	if entry == nil {
-		entry = e.park(ctx, name)
+		entry = e.park(ctx, c)
 	}
 	if entry.GetProblem() != "" {
 		e.say("%scluster %s: %s", api.WorkAtRisk, name, entry.GetProblem())
@@ -132,8 +132,8 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 }
 
 // park saves and stops a cluster when it is free, and reports what becomes of it.
-func (e evacuation) park(ctx context.Context, name string) *api.DrainedCluster {
-	r := &rescue{evacuation: e}
+func (e evacuation) park(ctx context.Context, before store.Cluster) *api.DrainedCluster {
+	name, r := before.Name, &rescue{evacuation: e}
 	var c store.Cluster
 	var taken *api.Checkpoint
 	var last error
@@ -175,6 +175,12 @@ func (e evacuation) park(ctx context.Context, name string) *api.DrainedCluster {
 		return entry
 	}
 	entry.CheckpointId = record.ID(name, epoch)
+	if taken == nil && err == nil { // the drain of another node has taken it
+		ran := e.Operations.WasFinal(ctx, before, epoch)
+		if entry.Final = ran == nil; ran != nil {
+			entry.NotFinal = text.OneLine(ran)
+		}
+	}
 	e.follow(ctx, entry, epoch)
 	return entry
 }

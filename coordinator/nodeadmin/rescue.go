@@ -9,6 +9,7 @@ import (
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/round"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
 )
@@ -45,7 +46,7 @@ func (r *rescue) try(ctx context.Context, c store.Cluster) (*api.Checkpoint, err
 	case r.failures == 0:
 		order.Deadline = time.Now().Add(left / 2)
 	}
-	taken, err := r.Operations.Park(ctx, order, r.progress)
+	taken, err := r.Operations.Park(ctx, order, r.watching(c))
 	if fault.ClassOf(err) != fault.Busy { // otherwise no round has begun
 		r.tiered = order.Transient
 	}
@@ -53,6 +54,28 @@ func (r *rescue) try(ctx context.Context, c store.Cluster) (*api.Checkpoint, err
 		r.ordinary = true
 	}
 	return taken, err
+}
+
+// evidence is how long a node must have stored before its speed counts.
+const evidence = 2 * time.Second
+
+// watching returns the progress of a try, which also warns if a node turns out to be too slow.
+func (r *rescue) watching(c store.Cluster) operation.Progress {
+	begun := map[string]time.Time{}
+	return func(e *api.Event) {
+		r.progress(e)
+		done, total := e.GetDoneBytes(), e.GetTotalBytes()
+		if e.GetStep() != string(round.StepPersist) || done >= total {
+			return
+		}
+		if begun[e.GetNode()].IsZero() {
+			begun[e.GetNode()] = time.Now()
+		}
+		if spent := time.Since(begun[e.GetNode()]); spent > evidence {
+			rest := min(float64(spent)*float64(total-done)/float64(max(done, 1)), float64(maxWithin))
+			r.warn(c, time.Duration(rest), "node "+e.GetNode()+" stores too slowly")
+		}
+	}
 }
 
 // warn says once that a checkpoint of some cost may come too late.

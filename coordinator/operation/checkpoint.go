@@ -120,6 +120,9 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if c.cluster, err = c.Store.Cluster(ctx, c.req.GetCluster()); err != nil {
 		return err
 	}
+	if c.cluster.Waits() && c.cluster.AtRest() {
+		return fault.New(fault.Invalid, "cluster %s is waiting, and has been saved already", c.cluster.Name)
+	}
 	switch state := c.cluster.State; state {
 	case api.ClusterState_CLUSTER_STATE_RUNNING:
 	case api.ClusterState_CLUSTER_STATE_STARTING, api.ClusterState_CLUSTER_STATE_STOPPING:

@@ -149,24 +149,42 @@ func (t thenStop) recall(ctx context.Context, taken *api.Checkpoint) error {
 	if err != nil {
 		return err
 	}
-	infos, err := t.Store.NodesNamed(ctx, c.AssignedNodes())
+	stay, err := t.stayOf(ctx, c, taken.GetEpoch())
 	if err != nil {
 		return err
-	}
-	job := rounds.Job{Round: round.ID{Cluster: c.Name, Epoch: round.Epoch(taken.GetEpoch())}, Fence: t.Term.Fence().API()}
-	for _, info := range infos {
-		job.Members = append(job.Members, deploy.NodeOf(info))
 	}
 	_, stopped := c.Completed.Find(operationID(store.Checkpoint, t.req.GetRequestId()))
 	switch {
 	case c.Since > taken.GetEpoch():
 		taken.NotFinal = "the cluster has been started again since the first request"
 	case stopped:
-		t.stay = t.Rounds.StayOf(job)
+		t.stay = stay
 		t.ended(taken)
 	default:
-		t.stay = t.Rounds.StayOf(job) // the guests may be waiting for the end of their lease
+		t.stay = stay // the guests may be waiting for the end of their lease
 		taken.NotFinal = "the first request has ended before it could stop the cluster"
 	}
 	return nil
+}
+
+// stayOf returns the stay of an earlier round on the nodes that c names.
+func (r *Runner) stayOf(ctx context.Context, c store.Cluster, epoch uint64) (*rounds.Stay, error) {
+	infos, err := r.Store.NodesNamed(ctx, c.AssignedNodes())
+	job := rounds.Job{Round: round.ID{Cluster: c.Name, Epoch: round.Epoch(epoch)}, Fence: r.Term.Fence().API()}
+	for _, info := range infos {
+		job.Members = append(job.Members, deploy.NodeOf(info))
+	}
+	if err == nil && len(infos) < len(c.AssignedNodes()) {
+		err = fault.New(fault.Unavailable, "a node of cluster %s is no longer registered", c.Name)
+	}
+	return r.Rounds.StayOf(job), err
+}
+
+// WasFinal returns nil if the nodes that c names confirm that a checkpoint was final.
+func (r *Runner) WasFinal(ctx context.Context, c store.Cluster, epoch uint64) error {
+	stay, err := r.stayOf(ctx, c, epoch)
+	if err != nil {
+		return err
+	}
+	return stay.Ended(ctx)
 }

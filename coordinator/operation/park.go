@@ -34,6 +34,12 @@ func (r *Runner) Park(ctx context.Context, order Parking, p Progress) (*api.Chec
 	if err := r.admit(ctx, order.Cluster); err != nil {
 		return nil, err
 	}
+	// The drain of another node may have the cluster, which is no failure for the history.
+	ctx, end, err := r.beginSeries(ctx, order.Cluster, string(store.Checkpoint))
+	if err != nil {
+		return nil, err
+	}
+	defer end()
 	req := &api.CheckpointRequest{Cluster: order.Cluster, ThenStop: true, Transient: order.Transient}
 	f := r.finalising(req, order.Deadline, p)
 	if order.Ordinary {
@@ -66,6 +72,7 @@ func (p park) run(ctx context.Context) (*api.Event, error) {
 		return nil, err
 	}
 	taken := result.GetCheckpoint()
+	taken.Warnings = append(taken.Warnings, "the cluster is waiting, because node "+p.order.Node+" is drained")
 	// The node's time, or its connection, may end at this very moment.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

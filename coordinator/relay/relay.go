@@ -84,7 +84,7 @@ func (r *Relay) locate(ctx context.Context, target *api.AttachTarget) (*api.Node
 		return nil, err
 	}
 	if rec.Waits() {
-		return nil, fault.WithHint(fault.New(fault.Unavailable, "cluster %s is waiting, because node %s has left",
+		return nil, fault.WithHint(fault.New(fault.Unavailable, "cluster %s is waiting, because node %s was drained",
 			cluster, rec.Waiting.Node), "fermata cluster show "+cluster+" says why it does not go on")
 	}
 	switch rec.State {

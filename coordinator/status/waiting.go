@@ -14,7 +14,7 @@ func recorded(c store.Cluster) (_ api.ClusterState, reason string) {
 	if !c.Waits() || !c.AtRest() {
 		return c.State, c.Reason
 	}
-	texts := []string{fmt.Sprintf("saved as %s, because node %s has left", waitsWith(c), c.Waiting.Node)}
+	texts := []string{fmt.Sprintf("saved as %s, because node %s was drained", waitsWith(c), c.Waiting.Node)}
 	if _, transient := c.Tier.Find(c.Waiting.Checkpoint); transient {
 		texts = append(texts, "not durable: that checkpoint is only in the tiers")
 	}

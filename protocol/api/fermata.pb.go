@@ -3280,7 +3280,7 @@ type DrainedCluster struct {
 	Problem       string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                               // why it was neither moved nor saved; empty: it was
 	Waiting       string                 `protobuf:"bytes,4,opt,name=waiting,proto3" json:"waiting,omitempty"`                               // why it has not been restarted, although it was saved and stopped; empty: it has been
 	Final         bool                   `protobuf:"varint,5,opt,name=final,proto3" json:"final,omitempty"`                                  // as in Checkpoint
-	NotFinal      string                 `protobuf:"bytes,6,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"`             // likewise; empty if another command has saved the cluster
+	NotFinal      string                 `protobuf:"bytes,6,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"`             // likewise
 	NotDurable    bool                   `protobuf:"varint,7,opt,name=not_durable,json=notDurable,proto3" json:"not_durable,omitempty"`      // the checkpoint is only in the tiers so far
 	Left          string                 `protobuf:"bytes,8,opt,name=left,proto3" json:"left,omitempty"`                                     // why a drain with within_ms had nothing to save
 	unknownFields protoimpl.UnknownFields

@@ -36,7 +36,7 @@ func newCheckpointCommand(o *operator) *cobra.Command {
 		Long: `Take a checkpoint of a running cluster and wait until it is durable. The guests
 pause for milliseconds only. An interrupt aborts the checkpoint unless it is
 already committed, and the command reports which of the two happened. Either
-way, the guests keep running.
+way, the guests keep running, unless --then stop has begun to end them.
 
 --mode selects how memory is captured:
   live  write-protect it during the pause and store it while the guest runs
@@ -115,7 +115,11 @@ Give its ID to "fermata operations wait".`,
 			if !waits {
 				return o.beginCheckpoint(c.Context(), &req)
 			}
-			o.Env.OnInterrupt("asking the coordinator to abort the checkpoint; the guests keep running")
+			guests := "the guests keep running"
+			if req.ThenStop {
+				guests += ", unless it is too late for that"
+			}
+			o.Env.OnInterrupt("asking the coordinator to abort the checkpoint; " + guests)
 			return o.takeCheckpoint(c.Context(), &req)
 		},
 	}

@@ -25,7 +25,7 @@ const withinText = `All clusters are saved and stopped at once, and restart else
 room. Otherwise they are waiting, and restart by themselves when there is. Jobs
 are requeued, and adopted guests are left to their owner. If the repository may
 be too slow, a cluster goes to the tier of a node that stays, and is reported as
-not durable until that has drained. A warning comes at once if neither may be
+not durable until that has drained. A warning comes early if neither seems to be
 fast enough. A cluster that is not saved in time keeps running.`
 
 func newDrainCommand(o *operator) *cobra.Command {
@@ -79,7 +79,8 @@ type drain struct {
 }
 
 func (d drain) run(ctx context.Context, nodes nodeList) error {
-	d.Env.OnInterrupt("no further cluster is moved, and a restart that has ended guests is completed")
+	d.Env.OnInterrupt("the nodes stay cordoned, no further cluster is saved or moved, " +
+		"and a restart that has ended guests is completed")
 	deadline := time.Now().Add(d.within)
 	// No cluster must move to a node that is drained next. A single drain cordons its own node in time.
 	others := nodes.names[1:]

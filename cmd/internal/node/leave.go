@@ -98,7 +98,7 @@ func (o *operator) leave(ctx context.Context, s self, deadline time.Time) error 
 		err = verb.WrongResult(event)
 	}
 	if err != nil {
-		return err
+		return fault.WithHint(err, "the clusters of this node may not have been saved")
 	}
 	return cmp.Or(o.Print(view.OfDrain(event.GetDrain())), problemOf(event.GetDrain()))
 }

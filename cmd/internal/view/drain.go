@@ -103,6 +103,10 @@ type Returned struct {
 func (r Returned) WriteTable(w io.Writer) error {
 	var f render.Fields
 	f.Add("node", r.Node)
-	f.Add("cordon", cmp.Or(r.Cordon, "none"))
+	if r.Cordon == "" {
+		f.Add("cordon", "none")
+	} else {
+		f.Add("cordon", r.Cordon+" (it stays until fermata node uncordon)")
+	}
 	return f.Write(w)
 }
