@@ -1,6 +1,7 @@
 package attempt_test
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
+	"fermata/protocol/wait"
 )
 
 // leave does what "fermata node leave" does on a node, and returns the checkpoint with which the cluster waits.
@@ -36,8 +38,9 @@ func (s *site) leave(n *node) string {
 // wantRequeue checks that the attempt asks for its own requeue, and that the next one goes on at step on another node.
 func (j *job) wantRequeue(saved string, step uint64) {
 	j.site.t.Helper()
-	if result, err := j.wait(); err != nil || result != (attempt.Result{Outcome: attempt.Paused}) {
-		j.site.t.Fatalf("the attempt has ended with %+v and %v, want a pause that is no interruption", result, err)
+	want := attempt.Result{Outcome: attempt.Paused, Evicted: true}
+	if result, err := j.wait(); err != nil || result != want {
+		j.site.t.Fatalf("the attempt has ended with %+v and %v, want %+v", result, err, want)
 	}
 	if !j.mentions("the guests were saved as " + saved) {
 		j.site.t.Errorf("the attempt has not named %s", saved)
@@ -83,14 +86,11 @@ func (c *busyConn) GetCluster(
 func TestEvicted_WorkNoticesFirst(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	j, left := s.admit(uid, "1", s.nodes[:2]...), make(chan struct{})
+	j := s.admit(uid, "1", s.nodes[:2]...)
 	var hangs atomic.Bool
 	j.script(working(func(ctx context.Context) (int, error) {
-		select {
-		case <-left:
-		case <-ctx.Done():
-		}
-		return 0, fault.New(fault.NotFound, "no guest g1")
+		err := wait.Until(ctx, 10*time.Millisecond, func() (bool, error) { return len(s.epochs()) == 0, nil })
+		return 0, cmp.Or[error](err, fault.New(fault.NotFound, "no guest g1"))
 	}), func(c *attempt.Config) {
 		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
 			conn, err := j.dial(ctx)
@@ -99,7 +99,5 @@ func TestEvicted_WorkNoticesFirst(t *testing.T) {
 	}).running()
 	s.await("the watcher hangs", hangs.Load)
 	s.setWork(7)
-	saved := s.leave(s.nodes[0])
-	close(left)
-	j.wantRequeue(saved, 7)
+	j.wantRequeue(s.leave(s.nodes[0]), 7)
 }
