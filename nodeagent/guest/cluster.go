@@ -47,6 +47,8 @@ type Rounds interface {
 	Fence(ctx context.Context, t round.Token) error
 	// Prolong lets the guests stay paused after a final round's cut, and reports whether none has run since.
 	Prolong(ctx context.Context, e round.Epoch, t round.Token) (bool, error)
+	// MayStay reports false only if no final round keeps the guests paused.
+	MayStay(ctx context.Context) bool
 	// Wake resumes those guests, and waits for that.
 	Wake(ctx context.Context, e round.Epoch, t round.Token) error
 	// GiveUpGuests keeps End from resuming those guests. It returns the epoch of the round since whose cut none has run,

@@ -252,14 +252,19 @@ func (r *rig) restore(image *api.NodeImage, way string) {
 }
 
 // checkpoint takes a live checkpoint.
-func (r *rig) checkpoint() (image *api.NodeImage) {
+func (r *rig) checkpoint() *api.NodeImage {
+	r.t.Helper()
+	return r.round(&api.PrepareRoundRequest{Mode: api.CaptureMode_CAPTURE_MODE_LIVE})
+}
+
+// round takes a checkpoint of the kind that req describes.
+func (r *rig) round(req *api.PrepareRoundRequest) (image *api.NodeImage) {
 	r.t.Helper()
 	ctx := r.t.Context()
 	r.epoch++
 	round := &api.Round{Fence: r.fence, Cluster: r.cluster, Epoch: r.epoch}
-	_, err := r.node.PrepareRound(ctx, &api.PrepareRoundRequest{
-		Round: round, Nodes: []string{"n1"}, PauseBudgetMs: 30_000, Mode: api.CaptureMode_CAPTURE_MODE_LIVE,
-	})
+	req.Round, req.Nodes, req.PauseBudgetMs = round, []string{"n1"}, 30_000
+	_, err := r.node.PrepareRound(ctx, req)
 	r.must(err)
 	_, err = r.node.CutRound(ctx, &api.CutRoundRequest{Round: round})
 	r.must(err)

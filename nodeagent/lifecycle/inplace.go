@@ -143,6 +143,9 @@ func (k *Keeper) checkInPlace(
 	if !req.InPlace || c == nil || pages.PlanDepth(check, api.WayInPlace) == pages.AllPages {
 		return make([]earlier, len(req.Guests)), nil
 	}
+	if r := c.Rounds(); r != nil && r.MayStay(ctx) { // retire keeps none of these
+		return slices.Repeat([]earlier{{notKept: errFinal}}, len(req.Guests)), nil
+	}
 	defer sentry.Hurry(c.Dirs()...).End() // the monitor of a guest that a fault slows down would hold up the rollback
 	all := k.surveyAll(ctx, c, req, source, nil)
 	group, ctx := errgroup.WithContext(ctx)

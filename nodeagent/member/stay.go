@@ -110,6 +110,12 @@ func (r *Rounds) Prolong(ctx context.Context, e round.Epoch, t round.Token) (boo
 	return stillPaused(ctx, r.cluster.Guests())
 }
 
+// MayStay implements guest.Rounds.
+func (r *Rounds) MayStay(ctx context.Context) bool {
+	stays, err := query(ctx, r, func(m *round.Member) bool { return m.Stays(m.Epoch()) })
+	return stays || err != nil
+}
+
 // stillPaused asks QEMU, because the watchdog, a sentry or a person may have resumed a guest.
 func stillPaused(ctx context.Context, guests []*guest.Guest) (bool, error) {
 	errRan := errors.New("a guest has run")
