@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/coordinator/history"
@@ -48,7 +49,7 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	switch {
 	case err == nil, ctx.Err() != nil, fault.ClassOf(err) == fault.Busy:
 		return now, err
-	case errors.Is(err, tiers.ErrGoneWithNodes): // they may only be rebooting
+	case errors.Is(err, tiers.ErrGoneWithNodes), s.awaitsHolder(c): // lost nodes may only be rebooting
 		err = fault.WithHint(err, "a lost node may bring the checkpoint back; fermata restart "+c.Name+" gives it up")
 	case errors.Is(err, recovery.ErrNoCheckpoint), fault.ClassOf(err) == fault.Corrupt:
 		return now, s.endWaiting(ctx, c, err)
@@ -57,6 +58,13 @@ func (s *supervisor) findRoom(ctx context.Context, c store.Cluster) (time.Time, 
 	s.room.retry = now.Add(min(firstRoomRetry<<min(s.room.failures, 8), lastRoomRetry))
 	s.room.failures++
 	return s.room.retry, s.noteWaiting(ctx, c, err)
+}
+
+// awaitsHolder reports whether a lost node may have parts of the checkpoint with which a cluster waits. They may be
+// intact where the other copies are damaged.
+func (s *supervisor) awaitsHolder(c store.Cluster) bool {
+	_, transient := c.Tier.Find(c.Waiting.Checkpoint)
+	return transient && slices.ContainsFunc(c.Holders(), func(node string) bool { return s.Nodes.Lost(node) != nil })
 }
 
 // changeWaiting changes the record of a cluster, if that still waits with the same checkpoint.
