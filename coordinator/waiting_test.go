@@ -191,6 +191,40 @@ func TestLeave_WaitsForTheDrainsOfOtherNodes(t *testing.T) {
 	}
 }
 
+func TestDrainWithin_CallsNoCheckpointFinalThatARollbackHasGoneBackTo(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a")
+	if taken, err := c.thenStop(t.Context(), &api.CheckpointRequest{}); err != nil || !taken.GetFinal() {
+		t.Fatalf("%v, %v; want a final checkpoint", taken, err)
+	}
+	if _, err := c.restart(&api.RestartRequest{Cluster: "web"}); err != nil {
+		t.Fatal(err)
+	}
+	l.addAgent("n2")
+	c.awaitNodes()
+	release := make(chan struct{})
+	ended := l.park("n2", coordinatortest.Check, release, func() error {
+		_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true, On: map[string]string{"a": "n2"}})
+		return err
+	})
+	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs})
+	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "cluster web has to wait"); {
+		e, err = stream.Recv()
+	}
+	close(release)
+	e, err := follow(stream, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if web := e.GetDrain().GetClusters()[0]; web.GetFinal() || !strings.Contains(web.GetNotFinal(), "has run since") {
+		t.Errorf("%v; want a checkpoint that is not final", web)
+	}
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}
+
 func TestLeave_KeepsAnOperatorsCordon(t *testing.T) {
 	l := newRig(t, "n1")
 	c := l.ready(0)

@@ -137,6 +137,11 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 	var c store.Cluster
 	var taken *api.Checkpoint
 	var last error
+	var told sync.Once
+	busy := func(why string) {
+		last = fault.New(fault.Busy, "%s", why)
+		told.Do(func() { e.say("cluster %s has to wait: %s", name, why) })
+	}
 	err := wait.Until(ctx, lookEvery, func() (_ bool, err error) {
 		if c, err = e.Store.Cluster(ctx, name); err != nil {
 			last = cmp.Or(last, err)
@@ -144,12 +149,12 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 		}
 		switch {
 		case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
-			last = fault.New(fault.Busy, "it is %s", status.Word(c.State))
+			busy("it is " + status.Word(c.State))
 		case c.Waits(), isOver(c), !e.needsNode(c):
 			last = nil
 			return true, nil
 		case e.Term.Blocked(name): // as by the drain of another node
-			last = fault.New(fault.Busy, "%s is in progress", cmp.Or(e.Term.Claimed(name), "another command"))
+			busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
 		default:
 			taken, last = r.try(ctx, c)
 			return last == nil || !r.goesOn(ctx, last), nil

@@ -182,6 +182,9 @@ func (r *Runner) stayOf(ctx context.Context, c store.Cluster, epoch uint64) (*ro
 
 // WasFinal returns nil if the nodes that c names confirm that a checkpoint was final.
 func (r *Runner) WasFinal(ctx context.Context, c store.Cluster, epoch uint64) error {
+	if !c.Waits() && c.Since > epoch { // the nodes remember a final round beyond a restart
+		return errors.New("the cluster has run since, and another command has rolled it back")
+	}
 	stay, err := r.stayOf(ctx, c, epoch)
 	if err != nil {
 		return err
