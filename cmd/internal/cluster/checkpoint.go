@@ -130,7 +130,7 @@ Give its ID to "fermata operations wait".`,
 	c.Flags().BoolVar(&req.Audit, "audit", false, "read all memory to verify change tracking")
 	c.Flags().BoolVar(&req.Transient, "transient", false, "store it only in the tiers of the nodes")
 	c.Flags().StringVar(&finishBy, "finish-by", "", "`time` by which it must be durable")
-	c.Flags().StringVar(&then, "then", thenRun, "what the guests do afterwards: run or stop")
+	c.Flags().StringVar(&then, "then", thenRun, "afterwards: run or stop")
 	verb.Complete(c, "then", []string{thenRun, thenStop})
 	c.Flags().BoolVar(&waits, "wait", true, "wait until it is durable")
 	c.Flags().BoolVar(&req.DiscardChannels, "discard-channels", false, "omit frames in flight, to show that tests notice it")

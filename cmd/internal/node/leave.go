@@ -168,7 +168,7 @@ func (o *operator) comeBack(ctx context.Context, s self) error {
 }
 
 func addConfigFlag(c *cobra.Command, file *string) {
-	c.Flags().StringVar(file, "config", config.AgentPath, "configuration `FILE` of the agent")
+	c.Flags().StringVar(file, "config", config.AgentPath, "configuration `FILE` of this node's\nagent")
 }
 
 // self is this node, as its agent presents it to the coordinators.
