@@ -73,7 +73,7 @@ func output(t *testing.T, dir, program string, args ...string) []byte {
 func sourceOf(t *testing.T, commit string) string {
 	t.Helper()
 	dir := t.TempDir()
-	must(t, release.Unpack(t.Context(), top, commit, dir))
+	must(t, release.Unpack(t.Context(), commit, dir))
 	return dir
 }
 
@@ -85,7 +85,7 @@ func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	path, err := release.Binary(t.Context(), top, commit, t.TempDir())
+	path, err := release.Binary(t.Context(), commit, t.TempDir())
 	must(t, err)
 	return path
 }

@@ -1,5 +1,4 @@
-// Package release gets the source and the program of an earlier commit. In all functions, top is the top of this source
-// tree.
+// Package release gets the source and the program of an earlier commit of the tree that holds the working directory.
 package release
 
 import (
@@ -9,10 +8,24 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 )
 
+// topOfTree returns the absolute path of the module's directory.
+func topOfTree(ctx context.Context) (string, error) {
+	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
+	if err != nil {
+		return "", fmt.Errorf("find the source tree: %w", err)
+	}
+	return filepath.Dir(strings.TrimSpace(string(out))), nil
+}
+
 // Unpack writes the files of a commit to the directory dir.
-func Unpack(ctx context.Context, top, commit, dir string) error {
+func Unpack(ctx context.Context, commit, dir string) error {
+	top, err := topOfTree(ctx)
+	if err != nil {
+		return err
+	}
 	if err := run(ctx, top, "git", "cat-file", "-e", commit); err != nil {
 		return fmt.Errorf("find commit %s: %w; this needs the history of the repository: git fetch --unshallow", commit, err)
 	}
@@ -25,15 +38,16 @@ func Unpack(ctx context.Context, top, commit, dir string) error {
 
 // Binary returns the absolute path of a commit's program. Unless build/compat has it, it builds it in the empty
 // directory scratch.
-func Binary(ctx context.Context, top, commit, scratch string) (string, error) {
-	path, err := filepath.Abs(filepath.Join(top, "build", "compat", commit, "fermata"))
+func Binary(ctx context.Context, commit, scratch string) (string, error) {
+	top, err := topOfTree(ctx)
 	if err != nil {
 		return "", err
 	}
+	path := filepath.Join(top, "build", "compat", commit, "fermata")
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), Unpack(ctx, top, commit, scratch)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), Unpack(ctx, commit, scratch)); err != nil {
 		return "", err
 	}
 	// With -trimpath, the packages that both versions share come from the build cache. The name appears last, so
