@@ -2,78 +2,14 @@ package results
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path"
-	"syscall"
 	"time"
 
 	"fermata/cmd/internal/sparse"
 	"fermata/protocol/fault"
 )
-
-// put lets create make a result under a temporary name, and then gives it its spot.
-func (h *host) put(it item, s spot, create func(part string) error) (err error) {
-	part := h.partOf(s.name)
-	_ = h.root.Remove(part)
-	defer func() {
-		if err != nil {
-			_ = h.root.Remove(part) // it may not exist
-		}
-	}()
-	if err := create(part); err != nil {
-		return err
-	}
-	made, err := h.root.Lstat(part)
-	if err != nil {
-		return err
-	}
-	h.journal.add(it, s, made)
-	switch now, err := h.root.Lstat(s.name); {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return err
-	case s.there == nil || copyMark(s.name, now) != copyMark(s.name, s.there):
-		return errOvertaken
-	case !h.mustKeep(it, s):
-		return h.root.Rename(part, s.name)
-	default:
-		if err := h.keepEarlier(it, s); err != nil {
-			return err
-		}
-	}
-	return h.occupy(part, s.name)
-}
-
-// occupy gives a result a vacant name. Unlike a rename, a link spares what another job has just put there.
-func (h *host) occupy(part, name string) error {
-	switch err := h.root.Link(part, name); {
-	case err == nil:
-		return h.root.Remove(part)
-	case errors.Is(err, fs.ErrExist) || h.has(name):
-		return errOvertaken
-	default: // the file system may have no hard links
-		return h.root.Rename(part, name)
-	}
-}
-
-var errOvertaken = fault.New(fault.Exists, "it has changed here during the copy")
-
-// partOf returns the temporary name of a result. The next attempt chooses the same, and so removes what a kill has
-// left. Other jobs choose another.
-func (h *host) partOf(name string) string {
-	m := markOf(h.aside + "/" + name)
-	return path.Join(path.Dir(name), fmt.Sprintf(".fermata-%x.part", m[:8]))
-}
-
-// removeSecondName removes the temporary name that a complete result has if put was killed.
-func (h *host) removeSecondName(name string, there fs.FileInfo) {
-	if there.Sys().(*syscall.Stat_t).Nlink > 1 {
-		_ = h.root.Remove(h.partOf(name)) // it seldom exists
-	}
-}
 
 // putFile lets fill write the data of a file. It syncs the file, and reads it back.
 func (h *host) putFile(it item, s spot, c content, fill func(io.WriterAt) error) error {

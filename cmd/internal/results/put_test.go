@@ -1,0 +1,71 @@
+package results
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+)
+
+// otherJob opens the directory of the rig as the job does whose results go to aside.
+func (r *rig) otherJob(aside string) *host {
+	cfg := r.Config
+	cfg.Aside, cfg.Journal = aside, filepath.Join(r.dir, aside+".journal")
+	h, err := openHost(cfg)
+	must(r.t, err)
+	r.t.Cleanup(h.close)
+	return h
+}
+
+func TestPut_LetsOnlyOneOfTwoJobsReplaceAFile(t *testing.T) {
+	r := newRig(t, "")
+	jobs := []*host{r.otherJob("one"), r.otherJob("two")}
+	it := item{from: &survey{cfg: &Config{Replace: true}}}
+	for i := range 500 {
+		name := fmt.Sprint(i)
+		must(t, jobs[0].root.WriteFile(name, []byte("old"), 0o600))
+		there, err := jobs[0].root.Lstat(name)
+		must(t, err)
+		var written, ended sync.WaitGroup
+		var winners atomic.Int32
+		written.Add(len(jobs))
+		for _, h := range jobs {
+			ended.Go(func() {
+				err := h.put(it, spot{name: name, there: there}, func(part string) error {
+					defer written.Wait()
+					defer written.Done()
+					return h.root.WriteFile(part, []byte("result of "+h.aside), 0o600)
+				})
+				if err == nil {
+					winners.Add(1)
+				}
+			})
+		}
+		if ended.Wait(); winners.Load() != 1 {
+			t.Fatalf("%d jobs say that file %s is their result", winners.Load(), name)
+		}
+	}
+	if left, _ := filepath.Glob(r.HostDir + "/.fermata-*"); len(left) > 0 {
+		t.Errorf("%q are left", left)
+	}
+}
+
+func TestCollect_RespectsTheTurnOfAnotherJobAndEndsItsOwn(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 | tee ours theirs", in: "ours theirs", g1: "echo 1 | tee ours theirs"})
+	for name, h := range map[string]*host{"ours": r.otherJob(r.Aside), "theirs": r.otherJob("other")} {
+		must(t, h.root.WriteFile(h.partOf(name), nil, 0o600))
+		_, err := h.takeTurn(h.partOf(name), name)
+		must(t, err)
+	}
+	if left := r.collect().Left; len(left) != 1 || left[0].Name != "theirs" {
+		t.Errorf("%v are left behind, want theirs", left)
+	}
+	r.sh("host", "grep -qx 1 ours && grep -qx 0 theirs")
+	must(t, os.Remove(filepath.Join(r.HostDir, turnOf("theirs"))))
+	r.wantNotices(r.collect(), "")
+	r.sh("host", "rm "+r.otherJob("other").partOf("theirs"))
+	r.wantTree("ours=1 theirs=1")
+}
