@@ -327,10 +327,7 @@ func TestWaiting_OutlastsTheAbsenceOfItsCheckpointsHolder(t *testing.T) {
 	c.awaitEvents(history.NodeLost, 1)
 	l.addAgent("n3")
 	l.agents["n3"].UseTier()
-	l.await("a restart has missed the checkpoint", func() bool {
-		web, _ := c.GetCluster(t.Context(), &api.GetClusterRequest{Name: "web"})
-		return strings.Contains(web.GetReason(), "is gone with the nodes n1")
-	})
+	c.awaitReason("web", "is gone with the nodes n1")
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "may bring the checkpoint back")
 }
 
@@ -344,5 +341,71 @@ func TestLeave_PassesOverAClusterWhoseStopHasFailed(t *testing.T) {
 	}
 	if all := c.leave("n1"); len(all) > 0 {
 		t.Errorf("the report lists %v", all)
+	}
+}
+
+func TestWaiting_OutlastsADamagedCopyWhileTheOtherHolderIsAway(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.running("web", "a")
+	c.mustCheckpoint("web")
+	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
+	arrived := make(chan struct{})
+	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Park(arrived, nil))
+	l.agents["n2"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.heartbeats(c, "n2", 2)
+	if _, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs}); err != nil {
+		t.Fatal(err)
+	}
+	<-arrived
+	l.cut["n2"]()
+	c.awaitEvents(history.NodeLost, 1)
+	for range 100 {
+		l.agents["n1"].Inject(coordinatortest.Stage, coordinatortest.Refuse(fault.Corrupt, "wrong hash"))
+		l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Hang())
+	}
+	c.comeBack("n1")
+	c.awaitReason("web", "wrong hash")
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "may bring the checkpoint back")
+}
+
+func (c *client) awaitReason(cluster, part string) {
+	c.rig.t.Helper()
+	c.rig.await(cluster+" says: "+part, func() bool {
+		got, _ := c.GetCluster(c.rig.t.Context(), &api.GetClusterRequest{Name: cluster})
+		return strings.Contains(got.GetReason(), part)
+	})
+}
+
+func TestWaiting_StartsNoSecondCopyOfGuestsThatReachTheOutside(t *testing.T) {
+	l := newRig(t, "n1")
+	l.agents["n1"].Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+	c := l.ready(0)
+	const open = "name: lan\n    uplink: br0\n    outside: allow\n"
+	spec := strings.Replace(string(specOf("web", "a")), "name: lan\n", open, 1)
+	if _, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(spec)}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.startCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "it does not end"))
+	}
+	c.leave("n1")
+	l.addAgent("n2")
+	l.agents["n2"].Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+	l.await("a restart has been tried", func() bool {
+		web, _ := c.GetCluster(t.Context(), &api.GetClusterRequest{Name: "web"})
+		return strings.Contains(web.GetReason(), "not fenced") || len(l.agents["n2"].Guests("web")) > 0
+	})
+	if len(l.agents["n2"].Guests("web")) > 0 {
+		t.Fatalf("the guests exist twice: %v", l.guests("web"))
+	}
+	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "if their node is off, run fermata restart web")
+	l.agents["n1"].Heal()
+	if c.awaitRunning("web"); len(l.agents["n1"].Guests("web")) > 0 {
+		t.Errorf("the old guests remain: %v", l.guests("web"))
 	}
 }

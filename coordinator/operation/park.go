@@ -13,6 +13,8 @@ import (
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
+	"fermata/protocol/text"
 )
 
 // This file makes a cluster wait for room, and ends that wait.
@@ -149,6 +151,23 @@ func (o continuation) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := o.endUnfenced(ctx, c, s); err != nil {
+		return err
+	}
 	o.req.On = assign.AsPinned(s, c.Assignments).On
 	return o.restart.plan(ctx)
+}
+
+// endUnfenced repeats a stop that has failed, if the old guests could reach the outside beside the new ones. A restart
+// would pass over their silent node, and no operator is there to judge that.
+func (o continuation) endUnfenced(ctx context.Context, c store.Cluster, s *spec.Spec) error {
+	if c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.Fencing != fencing.Off || !s.ReachesOutside() {
+		return nil
+	}
+	if err := o.endGuests(ctx, o.leader.Incarnation(c.Name, c.Epoch), c); err != nil {
+		unended := fault.New(fault.Unavailable, "its old guests are not fenced, and may still reach the world: %s",
+			text.OneLine(err))
+		return fault.WithHint(unended, "if their node is off, run fermata restart "+c.Name)
+	}
+	return nil
 }

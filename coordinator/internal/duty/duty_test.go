@@ -74,7 +74,7 @@ func TestRoster_CountsAHangAsAFailure(t *testing.T) {
 		after(duty.Brief-time.Second, 0, "while it is slow")
 		after(time.Second, 1, "while it hangs")
 		if !strings.Contains(log.String(), "needs attention") {
-			t.Errorf("the log does not tell of the hang: %q", &log)
+			t.Errorf("the log does not report the hang: %q", &log)
 		}
 		results <- nil
 		after(time.Hour, 0, "after its success and a long pause")
