@@ -140,7 +140,7 @@ func (f *fetcher) place(it item, c content) (wanted, bool) {
 		return wanted{it, c, s}, true
 	}
 	if err == nil {
-		f.host.adopt(it, s)
+		err = f.host.adopt(it, s)
 	}
 	f.count(c.Data.Bytes())
 	f.ended(it, s, err)
@@ -250,8 +250,7 @@ func (f *fetcher) link(ctx context.Context, it item) {
 		switch {
 		case err != nil:
 		case s.same:
-			f.host.adopt(it, s)
-			f.ended(it, s, nil)
+			f.ended(it, s, f.host.adopt(it, s))
 			return
 		case f.host.put(it, s, func(part string) error { return f.host.root.Link(first, part) }) == nil:
 			f.ended(it, s, nil)
@@ -272,7 +271,7 @@ func (c *collector) takeLink(it item, o *outcome) {
 		return err == nil && target == it.target
 	})
 	if err == nil && s.same {
-		h.adopt(it, s)
+		err = h.adopt(it, s)
 	} else if err == nil {
 		err = h.put(it, s, func(part string) error { return h.root.Symlink(it.target, part) })
 	}

@@ -23,6 +23,7 @@ type host struct {
 	root     *os.Root
 	path     string // without symbolic links
 	aside    string
+	user     int
 	baseline Baseline
 	journal  *journal
 	outdated map[string]bool // the copies from another history, as resume has found them
@@ -52,7 +53,8 @@ func openHost(cfg Config) (*host, error) {
 		return nil, err
 	}
 	h := &host{
-		root: root, path: dir, aside: cfg.Aside, baseline: cfg.Baseline, journal: readJournal(cfg.Journal),
+		root: root, path: dir, aside: cfg.Aside, user: os.Getuid(),
+		baseline: cfg.Baseline, journal: readJournal(cfg.Journal),
 		owners: map[string]owner{}, dirs: map[string]string{".": "."}, modes: map[string]modeChange{},
 		outdated: map[string]bool{}, filled: map[string]bool{},
 	}
@@ -190,7 +192,6 @@ func (h *host) arrived(it item) (spot, bool) {
 	if _, err := h.directory(it.from, path.Dir(a.name)); err != nil { // which still has to be synced
 		return spot{}, false
 	}
-	h.removeSecondName(a.name, there)
 	owned := h.claim(a.name, it) == ownerOf(it)
 	return spot{name: a.name, why: a.why, there: there, same: true, owned: owned}, true
 }

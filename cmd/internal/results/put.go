@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"syscall"
 
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -77,8 +76,10 @@ func (h *host) occupy(part, name string) error {
 }
 
 // partOf returns the temporary name of a result. The next attempt chooses the same, and so removes what a kill has
-// left. Other jobs choose another.
-func (h *host) partOf(name string) string { return hiddenBeside(name, h.aside+"/"+name, "part") }
+// left. Other jobs choose another, also those of other users with the same key.
+func (h *host) partOf(name string) string {
+	return hiddenBeside(name, fmt.Sprintf("%d %s/%s", h.user, h.aside, name), "part")
+}
 
 func turnOf(name string) string { return hiddenBeside(name, path.Base(name), "turn") }
 
@@ -100,11 +101,4 @@ func (h *host) removePart(name string) {
 		}
 	}
 	_ = h.root.Remove(part) // the next attempt tries again
-}
-
-// removeSecondName removes the temporary names that a complete result has if put was killed.
-func (h *host) removeSecondName(name string, there fs.FileInfo) {
-	if there.Sys().(*syscall.Stat_t).Nlink > 1 {
-		h.removePart(name)
-	}
 }

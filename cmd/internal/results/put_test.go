@@ -21,7 +21,8 @@ func (r *rig) otherJob(aside string) *host {
 
 func TestPut_LetsOnlyOneOfTwoJobsReplaceAFile(t *testing.T) {
 	r := newRig(t, "")
-	jobs := []*host{r.otherJob("one"), r.otherJob("two")}
+	jobs := []*host{r.otherJob("key"), r.otherJob("key")}
+	jobs[1].user++
 	it := item{from: &survey{cfg: &Config{Replace: true}}}
 	for i := range 500 {
 		name := fmt.Sprint(i)
@@ -36,7 +37,7 @@ func TestPut_LetsOnlyOneOfTwoJobsReplaceAFile(t *testing.T) {
 				err := h.put(it, spot{name: name, there: there}, func(part string) error {
 					defer written.Wait()
 					defer written.Done()
-					return h.root.WriteFile(part, []byte("result of "+h.aside), 0o600)
+					return h.root.WriteFile(part, []byte("result"), 0o600)
 				})
 				if err == nil {
 					winners.Add(1)
@@ -68,4 +69,34 @@ func TestCollect_RespectsTheTurnOfAnotherJobAndEndsItsOwn(t *testing.T) {
 	r.wantNotices(r.collect(), "")
 	r.sh("host", "rm "+r.otherJob("other").partOf("theirs"))
 	r.wantTree("ours=1 theirs=1")
+}
+
+func TestAdopt_NoticesThatAnotherJobHasReplacedTheEqualFile(t *testing.T) {
+	r := newRig(t, "")
+	r.sh("host", "echo equal >a")
+	h := r.otherJob("ours")
+	compared, err := h.root.Lstat("a")
+	must(t, err)
+	r.sh("host", "echo theirs >b; mv b a")
+	it := item{from: &survey{cfg: &Config{}}, name: "a"}
+	if err := h.adopt(it, spot{name: "a", there: compared, same: true, owned: true}); err == nil {
+		t.Error("the result of another job counts as ours")
+	}
+}
+
+func TestCollect_EndsATurnForANameThatNoResultWantsAnyMore(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 >a", in: "a", g1: "echo 1 >a"})
+	killed, err := openHost(r.Config)
+	must(t, err)
+	must(t, killed.root.WriteFile(killed.partOf("a"), nil, 0o600))
+	made, err := killed.root.Lstat(killed.partOf("a"))
+	must(t, err)
+	killed.journal.add(item{from: &survey{cfg: &Config{}}}, spot{name: "a"}, made)
+	_, err = killed.takeTurn(killed.partOf("a"), "a")
+	must(t, err)
+	killed.close()
+	r.sh("host", "echo user >a")
+	r.collect()
+	r.wantTree("a=user aside/g1/a=1")
 }

@@ -7,6 +7,7 @@ import "path"
 // alone this time, and what no result replaces is named.
 func (h *host) resume(history string) {
 	for _, a := range h.journal.copies {
+		h.removePart(a.name) // put may have been killed
 		switch there, err := h.root.Lstat(a.name); {
 		case err != nil || copyMark(a.name, there) != a.copy || a.history == "":
 		case a.history == history:

@@ -66,9 +66,12 @@ func (h *host) holds(c content) func(name string, there fs.FileInfo) bool {
 	}
 }
 
-// adopt takes a file with the right content for the copy of a result.
-func (h *host) adopt(it item, s spot) {
-	h.removeSecondName(s.name, s.there)
+// adopt takes a file with the right content for the copy of a result, unless that has changed during the comparison.
+func (h *host) adopt(it item, s spot) error {
+	h.removePart(s.name)
+	if now, err := h.root.Lstat(s.name); err != nil || copyMark(s.name, now) != copyMark(s.name, s.there) {
+		return errOvertaken
+	}
 	if s.owned && s.there.Mode().IsRegular() && h.mayReplace(it, it.name, s) == nil {
 		// The content is what matters, and the file may belong to somebody else.
 		if mode, inherits := inheritedMode(it, s); inherits && mode != s.there.Mode() {
@@ -77,10 +80,13 @@ func (h *host) adopt(it item, s spot) {
 		if before, _ := it.staged(); !before.modified.Equal(it.modified) {
 			_ = h.root.Chtimes(s.name, time.Time{}, it.modified)
 		}
-		if now, err := h.root.Lstat(s.name); err == nil {
-			h.journal.add(it, s, now)
+		now, err := h.root.Lstat(s.name)
+		if err != nil || !os.SameFile(now, s.there) {
+			return errOvertaken
 		}
+		h.journal.add(it, s, now)
 	} else if h.journal.isCopy(s.name, s.there) {
 		h.journal.add(it, s, s.there)
 	}
+	return nil
 }
