@@ -378,34 +378,93 @@ func (c *client) awaitReason(cluster, part string) {
 	})
 }
 
-func TestWaiting_StartsNoSecondCopyOfGuestsThatReachTheOutside(t *testing.T) {
-	l := newRig(t, "n1")
-	l.agents["n1"].Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
-	c := l.ready(0)
+// addBridged adds a node that has the uplink of runOpen.
+func (l *rig) addBridged(node string) {
+	l.addAgent(node)
+	l.agents[node].Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+}
+
+// runOpen starts the cluster web, which reaches the outside and is not fenced.
+func (c *client) runOpen(guests ...string) {
+	c.rig.t.Helper()
 	const open = "name: lan\n    uplink: br0\n    outside: allow\n"
-	spec := strings.Replace(string(specOf("web", "a")), "name: lan\n", open, 1)
-	if _, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(spec)}); err != nil {
-		t.Fatal(err)
+	spec := strings.Replace(string(specOf("web", guests...)), "name: lan\n", open, 1)
+	_, err := c.CreateCluster(c.rig.t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(spec)})
+	if err == nil {
+		_, err = c.startCluster("web")
 	}
-	if _, err := c.startCluster("web"); err != nil {
-		t.Fatal(err)
+	if err != nil {
+		c.rig.t.Fatal(err)
 	}
+}
+
+func (l *rig) refuseToDestroy(node string) {
 	for range 100 {
-		l.agents["n1"].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "it does not end"))
+		l.agents[node].Inject(coordinatortest.Destroy, coordinatortest.Refuse(fault.Internal, "it does not end"))
 	}
+}
+
+func TestWaiting_StartsNoSecondCopyOfGuestsThatReachTheOutside(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	for _, a := range l.agents {
+		a.Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+	}
+	c := l.ready(0)
+	c.runOpen("a", "b")
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
+		t.Fatal(err)
+	}
+	l.refuseToDestroy("n2")
 	c.leave("n1")
-	l.addAgent("n2")
-	l.agents["n2"].Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+	l.refuseToDestroy("n1") // it has confirmed, and is switched off
+	l.addBridged("n3")
 	l.await("a restart has been tried", func() bool {
 		web, _ := c.GetCluster(t.Context(), &api.GetClusterRequest{Name: "web"})
-		return strings.Contains(web.GetReason(), "not fenced") || len(l.agents["n2"].Guests("web")) > 0
+		return strings.Contains(web.GetReason(), "not fenced") || len(l.agents["n3"].Guests("web")) > 0
 	})
-	if len(l.agents["n2"].Guests("web")) > 0 {
-		t.Fatalf("the guests exist twice: %v", l.guests("web"))
+	if len(l.agents["n3"].Guests("web")) > 0 {
+		t.Fatalf("guests exist twice: %v", l.guests("web"))
 	}
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "if their node is off, run fermata restart web")
-	l.agents["n1"].Heal()
-	if c.awaitRunning("web"); len(l.agents["n1"].Guests("web")) > 0 {
+	l.agents["n2"].Heal()
+	if c.awaitRunning("web"); len(l.agents["n2"].Guests("web")) > 0 {
 		t.Errorf("the old guests remain: %v", l.guests("web"))
+	}
+}
+
+func TestWaiting_PassesOverTheNodeOfAFailedRestartOnlyIfItsGuestsHaveNotRun(t *testing.T) {
+	for _, failing := range []coordinatortest.Call{coordinatortest.Create, coordinatortest.Release} {
+		t.Run(string(failing), func(t *testing.T) {
+			l := newRig(t, "n1", "n2")
+			for _, a := range l.agents {
+				a.Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+			}
+			c := l.ready(0)
+			cordon := func(on bool) {
+				if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: on}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			cordon(true)
+			c.runOpen("a")
+			c.leave("n1")
+			arrived, release := make(chan struct{}), make(chan struct{})
+			l.agents["n2"].Inject(failing, func(context.Context, func() error) error {
+				close(arrived)
+				<-release
+				return fault.New(fault.Internal, "the node is going down")
+			})
+			cordon(false)
+			<-arrived
+			l.refuseToDestroy("n2")
+			cordon(true)
+			close(release)
+			c.awaitReason("web", "going down")
+			if c.comeBack("n1"); failing == coordinatortest.Create {
+				c.awaitRunning("web")
+			} else {
+				c.awaitReason("web", "not fenced")
+			}
+		})
 	}
 }

@@ -79,7 +79,12 @@ func (r *Raise) tearDown(cause error) error {
 		state = api.ClusterState_CLUSTER_STATE_BROKEN
 		reason = fmt.Sprintf("%s; ending the guests also failed: %s", cause, destroyErr)
 	}
-	err := r.Term.End(r.Into, r.op, store.Settle(state, reason))
+	err := r.Term.End(r.Into, r.op, func(c *store.Cluster) error {
+		if destroyErr != nil && !r.unreleased {
+			c.NoteUnended(c.AssignedNodes())
+		}
+		return store.Settle(state, reason)(c)
+	})
 	if destroyErr != nil || err != nil {
 		// The class stays that of the cause.
 		return fault.Wrap(fault.ClassOf(cause), errors.Join(cause, destroyErr, err), "")

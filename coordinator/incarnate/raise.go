@@ -38,6 +38,7 @@ type Raise struct {
 	checked     manifest.Round     // checkpoint of the latest plan that has passed Check
 	replaced    replaced
 	lazy        bool // guests of the latest attempt may have lazy memory
+	unreleased  bool // it is certain that no guest of any attempt has run
 	made        time.Time
 	steps       *timeline.Timeline // set by follow
 }
@@ -174,7 +175,7 @@ func (r *Raise) begin(ctx context.Context, plan Plan) error {
 		return err
 	}
 	if r.phase == Planning {
-		r.before = formerOf(c)
+		r.before, r.unreleased = formerOf(c), true
 		r.noteUnreachable(c)
 	}
 	if plan.NoWayBack {
@@ -247,6 +248,7 @@ func (r *Raise) bringUp(ctx context.Context, plan Plan) (up Result, err error) {
 // release releases guests that have been created, all together. It returns the guests whose clock could not
 // be set, each with the reason. It is idempotent.
 func (r *Raise) release(ctx context.Context, nodes []deploy.Node) (notStepped []string, err error) {
+	r.unreleased = false
 	for _, node := range nodes {
 		r.Nodes.NoteCreated(node.Name)
 	}

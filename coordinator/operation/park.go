@@ -161,13 +161,20 @@ func (o continuation) plan(ctx context.Context) error {
 // endUnfenced repeats a stop that has failed, if the old guests could reach the outside beside the new ones. A restart
 // would pass over their silent node, and no operator is there to judge that.
 func (o continuation) endUnfenced(ctx context.Context, c store.Cluster, s *spec.Spec) error {
-	if c.State == api.ClusterState_CLUSTER_STATE_STOPPED || c.Fencing != fencing.Off || !s.ReachesOutside() {
+	if len(c.Waiting.Unended) == 0 || c.Fencing != fencing.Off || !s.ReachesOutside() {
 		return nil
 	}
-	if err := o.endGuests(ctx, o.leader.Incarnation(c.Name, c.Epoch), c); err != nil {
-		unended := fault.New(fault.Unavailable, "its old guests are not fenced, and may still reach the world: %s",
-			text.OneLine(err))
-		return fault.WithHint(unended, "if their node is off, run fermata restart "+c.Name)
+	unended, why := o.endGuests(ctx, c, c.Waiting.Unended)
+	if len(unended) < len(c.Waiting.Unended) { // a node that has confirmed may be off next time
+		note := func(c *store.Cluster) error { c.NoteUnended(unended); return nil }
+		if err := o.Store.UpdateCluster(ctx, o.Term.Fence(), c.Name, note); err != nil {
+			return err
+		}
 	}
-	return nil
+	if len(unended) == 0 {
+		return nil
+	}
+	err := fault.New(fault.Unavailable, "its old guests are not fenced, and may still reach the world: %s",
+		text.OneLine(why))
+	return fault.WithHint(err, "if their node is off, run fermata restart "+c.Name)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -60,8 +59,9 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	}
 	s.cluster.Waiting = s.waits
 	s.progress(&api.Event{Step: deploy.StepDestroy})
+	unended := s.cluster.AssignedNodes()
 	if err = failpoint.Inject(lasts, failpoint.CoordinatorAfterRecord); err == nil {
-		err = s.endGuests(lasts, s.leader.Incarnation(s.name, s.cluster.Epoch), s.cluster)
+		unended, err = s.endGuests(lasts, s.cluster, unended)
 	}
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorAfterDestroy)
@@ -76,7 +76,7 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorBeforeEnd)
 	}
-	if endErr := s.Term.End(s.name, id, settleStop(id, state, reason)); endErr != nil {
+	if endErr := s.Term.End(s.name, id, noting(unended, settleStop(id, state, reason))); endErr != nil {
 		return nil, errors.Join(err, endErr)
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 	if err != nil {
 		return err
 	}
-	err = r.endGuests(ctx, r.leader.Incarnation(op.Cluster, c.Epoch), c)
+	unended, err := r.endGuests(ctx, c, c.AssignedNodes())
 	if ctx.Err() != nil {
 		return errors.Join(context.Cause(ctx), err)
 	}
@@ -106,9 +106,17 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 		reason = fmt.Sprintf("%s was interrupted%s; ending the guests failed: %s", op.Kind, why, err)
 	}
 	if op.Kind == store.Stop {
-		return r.Term.End(op.Cluster, op.ID, settleStop(op.ID, state, reason))
+		return r.Term.End(op.Cluster, op.ID, noting(unended, settleStop(op.ID, state, reason)))
 	}
-	return r.Term.End(op.Cluster, op.ID, store.Settle(state, reason))
+	return r.Term.End(op.Cluster, op.ID, noting(unended, store.Settle(state, reason)))
+}
+
+// noting adds to a change the nodes that have not ended their guests.
+func noting(unended []string, change func(*store.Cluster) error) func(*store.Cluster) error {
+	return func(c *store.Cluster) error {
+		c.NoteUnended(unended)
+		return change(c)
+	}
 }
 
 // settleStop is store.Settle for the stop with this ID. If that has succeeded, the record notes it.
@@ -121,31 +129,38 @@ func settleStop(id string, state api.ClusterState, reason string) func(*store.Cl
 	}
 }
 
-// endGuests ends the guests of a cluster on the nodes in its record and on every other live
+// endGuests ends the guests of a cluster on the named nodes and on every other live
 // node. The nodes of a job end its guests themselves, so for those it waits for no lost node, and calls no others.
 // The same goes for a cluster that is to wait, because other nodes may be shutting down, too.
-func (r *Runner) endGuests(ctx context.Context, inc deploy.Incarnation, c store.Cluster) error {
+//
+// It returns the nodes that have not confirmed, except for those that an operator has made the site forget.
+func (r *Runner) endGuests(ctx context.Context, c store.Cluster, nodes []string) (unended []string, err error) {
 	var infos []*api.NodeInfo
-	var err error
 	onlyOwn := c.Job.ID != "" || c.Waits()
 	if !onlyOwn {
 		infos, err = r.registered(ctx)
 	} else {
-		infos, err = r.leader.Registered(ctx, c.AssignedNodes())
+		infos, err = r.leader.Registered(ctx, nodes)
 	}
 	if err != nil {
-		return err
+		return nodes, err
 	}
 	seen := inventory.Registered(infos)
-	targets, unknown := seen.Named(slices.Collect(maps.Values(c.Assignments)))
+	targets, err := seen.Named(nodes)
 	for _, v := range seen {
 		switch i := slices.Index(targets, v); {
 		case onlyOwn && i >= 0 && r.Nodes.Lost(v.Info.GetName()) != nil:
-			unknown = errors.Join(unknown, fault.New(fault.Unavailable, "node %s %s", v.Info.GetName(), v.Silence()))
-			targets = slices.Delete(targets, i, i+1)
+			err = errors.Join(err, fault.New(fault.Unavailable, "node %s %s", v.Info.GetName(), v.Silence()))
+			targets, unended = slices.Delete(targets, i, i+1), append(unended, v.Info.GetName())
 		case !onlyOwn && i < 0 && v.Alive:
 			targets = append(targets, v)
 		}
 	}
-	return errors.Join(unknown, r.Deployer.Destroy(ctx, inc, inventory.Places(targets)))
+	failures := r.Deployer.DestroyEach(ctx, r.leader.Incarnation(c.Name, c.Epoch), inventory.Places(targets))
+	for i, failure := range failures {
+		if failure != nil {
+			unended = append(unended, targets[i].Info.GetName())
+		}
+	}
+	return unended, errors.Join(err, errors.Join(failures...))
 }

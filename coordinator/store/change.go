@@ -11,6 +11,7 @@ func (c Cluster) Clone() Cluster {
 	c.Spec = bytes.Clone(c.Spec)
 	c.Assignments = maps.Clone(c.Assignments)
 	c.Completed = slices.Clone(c.Completed)
+	c.Waiting.Unended = slices.Clone(c.Waiting.Unended)
 	return c
 }
 

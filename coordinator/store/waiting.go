@@ -7,6 +7,16 @@ type Waiting struct {
 	Checkpoint uint64 `json:"checkpoint"`       // epoch of the one that has saved it
 	Node       string `json:"node"`             // that has left
 	Reason     string `json:"reason,omitempty"` // why it has not been restarted; empty: that has not been tried
+
+	// Unended are the nodes that have not confirmed the end of guests that have run.
+	Unended []string `json:"unended,omitempty"`
+}
+
+// NoteUnended sets Waiting.Unended, if the cluster waits.
+func (c *Cluster) NoteUnended(nodes []string) {
+	if c.Waits() {
+		c.Waiting.Unended = nodes
+	}
 }
 
 // Waits reports whether the cluster is waiting, or being stopped or restarted for that. The cluster of a job waits only
