@@ -1,29 +1,43 @@
-// Package pacer throttles background work while guests lack processors. It measures the run-queue
-// delay of the guests' threads: how long they are ready to run, but wait for a processor.
+// Package pacer fits background work into the processors that guests leave idle. It measures what the guests' threads
+// use, and their run-queue delay: how long they are ready to run, but wait for a processor.
 package pacer
 
 import (
+	"math"
+	"runtime"
 	"sync"
 	"time"
 )
 
-// Pacer runs background work, which comes in pieces of a few milliseconds. While a thread of a guest
-// waits too long for a processor, the Pacer runs one piece at a time and rests after each. It delays
-// nothing on a node with idle processors.
+// Pacer runs background work, which comes in pieces of a few milliseconds. It runs one piece at a time for each idle
+// processor, but at least one for every eight processors. While a thread of a guest waits too long for a processor and
+// none is idle, it rests after each piece. It holds nothing back for which a guest waits.
 //
 // Concurrency: safe for use by several goroutines.
 type Pacer struct {
-	off bool // see Off; immutable
+	off        bool // see Off; immutable
+	processors int  // immutable
 
-	starved func() (share float64, ok bool) // runDelay.starved, except in tests; guarded by mu
-	now     func() time.Time
-	sleep   func(time.Duration)
+	measure func() (load, bool) // runDelay.measure, except in tests; guarded by mu
 
-	turn sync.Mutex // held during a piece of work and its rest while processors are short
+	turn  chan struct{} // holds a token while the next piece waits for a place
+	freed chan struct{} // wakes that piece
 
-	mu    sync.Mutex
-	short time.Time // until when processors count as short; guarded by mu
+	mu      sync.Mutex
+	load    load      // at the last look; guarded by mu
+	short   time.Time // until when processors count as short; guarded by mu
+	running int       // pieces that have a place; guarded by mu
 }
+
+const (
+	// leastShare is the number of processors for which one piece runs, however busy they are.
+	leastShare = 8
+	// slightUse is how much of a processor guests may use without its counting as busy.
+	slightUse = 0.25
+	// longestPiece is how long a piece keeps its place. One that takes longer waits for storage, and must not hold up
+	// the rounds that use other storage.
+	longestPiece = 100 * time.Millisecond
+)
 
 // These are limits for the share of time that the most delayed guest thread waits for a processor.
 // Without background work, it is 0.05 to 0.15 for two busy guests on two processors, and less than
@@ -54,14 +68,14 @@ const (
 
 // New returns a Pacer for the guests whose process IDs processes returns.
 func New(processes func() []int) *Pacer {
-	return newPacer((&runDelay{processes: processes}).starved)
+	return newPacer(runtime.NumCPU(), (&runDelay{processes: processes}).measure)
 }
 
 // Off returns a Pacer that runs all work at once and with the usual priority.
 func Off() *Pacer { return &Pacer{off: true} }
 
-func newPacer(starved func() (float64, bool)) *Pacer {
-	return &Pacer{starved: starved, now: time.Now, sleep: time.Sleep}
+func newPacer(processors int, measure func() (load, bool)) *Pacer {
+	return &Pacer{processors: processors, measure: measure, turn: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
 }
 
 // Do runs a piece of work in the background (see Background) and returns its error. If guests lack
@@ -71,17 +85,58 @@ func (p *Pacer) Do(hurry func() bool, work func() error) error {
 	if p.off {
 		return work()
 	}
-	if !p.isShort() {
-		return Background(work)
-	}
-	p.turn.Lock()
-	defer p.turn.Unlock()
-	begun := p.now()
-	if err := Background(work); err != nil {
+	rests := p.enter(hurry)
+	leave := sync.OnceFunc(p.leave)
+	defer leave()
+	defer time.AfterFunc(longestPiece, leave).Stop()
+	begun := time.Now()
+	if err := Background(work); err != nil || !rests {
 		return err
 	}
-	p.rest(min(p.now().Sub(begun)/2, longestRest), hurry)
+	p.rest(min(time.Since(begun)/2, longestRest), hurry)
 	return nil
+}
+
+// enter waits for a place, and reports whether the piece has to rest afterwards.
+func (p *Pacer) enter(hurry func() bool) (rests bool) {
+	urgent := hurry()
+	if !urgent {
+		p.turn <- struct{}{}
+		defer func() { <-p.turn }()
+	}
+	for ; ; urgent = hurry() {
+		if entered, rests := p.tryEnter(urgent); entered {
+			return rests
+		}
+		select {
+		case <-p.freed:
+		case <-time.After(restSlice):
+		}
+	}
+}
+
+func (p *Pacer) tryEnter(urgent bool) (entered, rests bool) {
+	short := p.isShort()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	idle := p.processors - int(math.Ceil(p.load.wanted-slightUse))
+	if short { // other programs may have the processors that guests do not use
+		idle = min(idle, p.processors-p.load.others)
+	}
+	if entered = urgent || p.running < max(idle, (p.processors+leastShare-1)/leastShare); entered {
+		p.running++
+	}
+	return entered, short && idle <= 0
+}
+
+func (p *Pacer) leave() {
+	p.mu.Lock()
+	p.running--
+	p.mu.Unlock()
+	select {
+	case p.freed <- struct{}{}:
+	default:
+	}
 }
 
 // Beside runs a piece of work that no guest waits for. It is otherwise like Do.
@@ -93,7 +148,7 @@ func (p *Pacer) Beside(work func() error) error {
 func (p *Pacer) Spare(work func() error) error {
 	err := p.Beside(work)
 	if err == nil && !p.off && p.isShort() {
-		p.sleep(spareRest) // without the turn, which rounds need
+		time.Sleep(spareRest) // without a place, which rounds need
 	}
 	return err
 }
@@ -105,7 +160,7 @@ func (p *Pacer) LetCatchUp(hurry func() bool) {
 	if p.off {
 		return
 	}
-	for begun, calm := p.now(), 0; calm < calmLooks && p.now().Sub(begun) < catchUp && !hurry(); {
+	for begun, calm := time.Now(), 0; calm < calmLooks && time.Since(begun) < catchUp && !hurry(); {
 		switch share, ok := p.look(); {
 		case ok && share < easyShare:
 			return
@@ -120,7 +175,7 @@ func (p *Pacer) LetCatchUp(hurry func() bool) {
 
 func (p *Pacer) rest(left time.Duration, hurry func() bool) {
 	for ; left > 0 && !hurry(); left -= restSlice {
-		p.sleep(min(left, restSlice))
+		time.Sleep(min(left, restSlice))
 	}
 }
 
@@ -128,10 +183,15 @@ func (p *Pacer) rest(left time.Duration, hurry func() bool) {
 func (p *Pacer) look() (share float64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if share, ok = p.starved(); ok && share > starvedShare {
-		p.short = p.now().Add(shortFor)
+	now, ok := p.measure()
+	if !ok {
+		return 0, false
 	}
-	return share, ok
+	now.others -= p.running
+	if p.load = now; now.starved > starvedShare {
+		p.short = time.Now().Add(shortFor)
+	}
+	return now.starved, true
 }
 
 // isShort reports whether guests have lacked processors recently.
@@ -139,5 +199,5 @@ func (p *Pacer) isShort() bool {
 	p.look()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.now().Before(p.short)
+	return time.Now().Before(p.short)
 }

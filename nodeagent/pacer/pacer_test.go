@@ -6,64 +6,112 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
-// scarcity is a pacer whose pieces take a millisecond each, and whose guests wait for a
-// processor for as large a part of their time as the test says.
+// scarcity is a pacer on a simulated clock. Its pieces take a millisecond each, and its node has the load that the
+// test says.
 type scarcity struct {
 	*Pacer
-	share  float64       // of time that guests wait
-	at     time.Duration // on the clock
-	looked time.Duration // when, on the clock
-	rested time.Duration
+	guests load // others does not count the pieces
 }
 
-func newScarcity(share float64) *scarcity {
-	s := &scarcity{share: share, looked: math.MinInt64 / 2}
-	s.Pacer = newPacer(func() (float64, bool) {
-		if s.at-s.looked < lookEvery {
-			return 0, false
+func newScarcity(processors int, guests load) *scarcity {
+	s := &scarcity{guests: guests}
+	var looked time.Time
+	s.Pacer = newPacer(processors, func() (load, bool) {
+		if time.Since(looked) < lookEvery {
+			return load{}, false
 		}
-		s.looked = s.at
-		return s.share, true
+		looked = time.Now()
+		l := s.guests
+		l.others += s.running
+		return l, true
 	})
-	s.Pacer.now = func() time.Time { return time.Unix(0, 0).Add(s.at) }
-	s.Pacer.sleep = func(d time.Duration) { s.rested += d; s.at += d }
 	return s
 }
 
-// work does pieces for so long, and returns for how much of it there was rest.
-func (s *scarcity) work(t *testing.T, d time.Duration, hurry func() bool) (rests float64) {
-	t.Helper()
-	s.rested = 0
-	begun := s.at
-	for s.at-begun < d {
-		if err := s.Do(hurry, func() error { s.at += time.Millisecond; return nil }); err != nil {
-			t.Fatal(err)
-		}
+// full is a node of two processors whose guests want both, and wait for them for a share of their time.
+func full(share float64) *scarcity { return newScarcity(2, load{starved: share, wanted: 2, others: 2}) }
+
+// work has a worker for each processor do pieces for so long, and returns how many were busy on average.
+func (s *scarcity) work(t *testing.T, d time.Duration, hurry func() bool) float64 {
+	var pieces atomic.Int64
+	var workers sync.WaitGroup
+	begun := time.Now()
+	for range s.processors {
+		workers.Go(func() {
+			for time.Since(begun) < d {
+				if err := s.Do(hurry, func() error { time.Sleep(time.Millisecond); pieces.Add(1); return nil }); err != nil {
+					t.Error(err)
+				}
+			}
+		})
 	}
-	return float64(s.rested) / float64(s.at-begun)
+	workers.Wait()
+	return float64(pieces.Load()) / float64(time.Since(begun)/time.Millisecond)
 }
 
 func never() bool { return false }
 
-func TestPacer_RestsWhileGuestsAreStarved(t *testing.T) {
-	s := newScarcity(0.5)
-	if rests := s.work(t, time.Second, never); rests < 0.3 || rests > 0.36 {
-		t.Errorf("beside starved guests %.2f of the time is rest, want a third", rests)
-	}
-	s.share = 0.1
-	s.work(t, shortFor+2*lookEvery, never)
-	if rests := s.work(t, time.Second, never); rests > 0 {
-		t.Errorf("beside guests that have processors %.2f of the time is rest, want none", rests)
+func TestPacer_ScalesWithTheProcessorsThatGuestsLeave(t *testing.T) {
+	for name, tc := range map[string]struct {
+		processors int
+		guests     load
+		urgent     bool
+		busy       float64
+	}{
+		"idle guests":               {2, load{wanted: 0.1}, false, 2},
+		"one busy guest":            {2, load{wanted: 1.1, others: 1}, false, 1},
+		"busy guests":               {2, load{wanted: 2, starved: 0.1, others: 2}, false, 1},
+		"starved guests":            {2, load{wanted: 2, starved: 0.5, others: 2}, false, 2.0 / 3},
+		"a writer waits":            {2, load{wanted: 2, starved: 0.5, others: 2}, true, 2},
+		"half of a large node":      {32, load{wanted: 16, others: 16}, false, 16},
+		"guests starve each other":  {32, load{wanted: 16, starved: 0.5, others: 16}, false, 16},
+		"other jobs have the rest":  {32, load{wanted: 16, starved: 0.5, others: 32}, false, 4 * 2.0 / 3},
+		"all of a large node":       {32, load{wanted: 32, starved: 0.1, others: 32}, false, 4},
+		"a writer waits on that":    {32, load{wanted: 32, starved: 0.5, others: 32}, true, 32},
+		"twice as many processors":  {64, load{wanted: 64, starved: 0.1, others: 64}, false, 8},
+		"a kernel without counters": {4, load{}, false, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newScarcity(tc.processors, tc.guests)
+				busy := s.work(t, 100*time.Millisecond, func() bool { return tc.urgent })
+				if math.Abs(busy/tc.busy-1) > 0.1 {
+					t.Errorf("%.2f workers were busy, want %.2f", busy, tc.busy)
+				}
+			})
+		})
 	}
 }
 
-func TestPacer_DoesNotRestWhileSomebodyWaits(t *testing.T) {
-	s := newScarcity(0.5)
-	if rests := s.work(t, time.Second, func() bool { return true }); rests > 0 {
-		t.Errorf("%.2f of the time was rest while somebody waited", rests)
+func TestPacer_StopsRestingWhenGuestsHaveProcessorsAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := full(0.5)
+		s.work(t, shortFor, never)
+		s.guests.starved = 0.1
+		s.work(t, shortFor+2*lookEvery, never)
+		if busy := s.work(t, 100*time.Millisecond, never); busy < 0.99 {
+			t.Errorf("%.2f workers were busy, want one without rest", busy)
+		}
+	})
+}
+
+func TestPacer_LetsNoHangingPieceHoldUpOthers(t *testing.T) {
+	for hurryAfter, want := range map[time.Duration]time.Duration{time.Hour: longestPiece, lookEvery: lookEvery} {
+		synctest.Test(t, func(t *testing.T) {
+			s, hangs := full(0.1), make(chan error)
+			defer close(hangs)
+			go func() { _ = s.Beside(func() error { return <-hangs }) }()
+			synctest.Wait()
+			begun := time.Now()
+			err := s.Do(func() bool { return time.Since(begun) >= hurryAfter }, func() error { return nil })
+			if waited := time.Since(begun); err != nil || waited < want || waited > want+restSlice {
+				t.Errorf("%v after %s, want the piece to run after %s", err, waited, want)
+			}
+		})
 	}
 }
 
@@ -78,64 +126,22 @@ func TestPacer_LetsGuestsCatchUpBehindACut(t *testing.T) {
 		{"starved", 0.5, catchUp, catchUp + lookEvery},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			s := newScarcity(tc.share)
-			if s.LetCatchUp(never); s.rested < tc.least || s.rested > tc.most {
-				t.Errorf("waited for %s, want %s to %s", s.rested, tc.least, tc.most)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				begun := time.Now()
+				if full(tc.share).LetCatchUp(never); time.Since(begun) < tc.least || time.Since(begun) > tc.most {
+					t.Errorf("waited for %s, want %s to %s", time.Since(begun), tc.least, tc.most)
+				}
+			})
 		})
 	}
 }
 
 func TestPacer_PassesErrorsOnAtOnce(t *testing.T) {
-	s := newScarcity(0.5)
-	want := errors.New("no such memory")
-	err := s.Do(never, func() error { s.at += time.Millisecond; return want })
-	if !errors.Is(err, want) || s.rested > 0 {
-		t.Errorf("error = %v after a rest of %s, want that of the work, at once", err, s.rested)
-	}
-}
-
-func TestPacer_OneAtATimeWhileProcessorsAreShort(t *testing.T) {
-	for _, tc := range []struct {
-		name     string
-		share    float64
-		together bool
-	}{{"short", 0.5, false}, {"to spare", 0, true}} {
-		t.Run(tc.name, func(t *testing.T) {
-			p := newPacer(func() (float64, bool) { return tc.share, true })
-			enough := 100 * time.Millisecond // for the other to come, if it may
-			if tc.together {
-				enough = 10 * time.Second
-			}
-			var now atomic.Int32
-			met := make(chan struct{}) // closed when two are at work
-			var wg sync.WaitGroup
-			for range 2 {
-				wg.Go(func() {
-					_ = p.Do(never, func() error {
-						defer now.Add(-1)
-						if now.Add(1) == 2 {
-							close(met)
-						}
-						select {
-						case <-met:
-						case <-time.After(enough):
-						}
-						return nil
-					})
-				})
-			}
-			wg.Wait()
-			select {
-			case <-met:
-				if !tc.together {
-					t.Error("two pieces were done at a time")
-				}
-			default:
-				if tc.together {
-					t.Error("one piece waited for the other")
-				}
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		want, begun := errors.New("no such memory"), time.Now()
+		err := full(0.5).Do(never, func() error { time.Sleep(time.Millisecond); return want })
+		if !errors.Is(err, want) || time.Since(begun) > time.Millisecond {
+			t.Errorf("error = %v after %s, want that of the work, at once", err, time.Since(begun))
+		}
+	})
 }

@@ -13,9 +13,19 @@ import (
 type runDelay struct {
 	processes func() []int // returns their process IDs
 
-	at     time.Time             // when the last look began
-	cost   time.Duration         // how long the last look took
-	waited map[int]time.Duration // total delay of each thread at the last look
+	at      time.Time     // when the last look began
+	cost    time.Duration // how long the last look took
+	threads map[int]times // at the last look
+}
+
+// times is how long a thread has run since it was created, and how long it has waited for processors.
+type times struct{ ran, waited time.Duration }
+
+// load is what happened between two looks.
+type load struct {
+	starved float64 // share of the time during which the most delayed thread waited for a processor
+	wanted  float64 // processors that all threads have used or waited for
+	others  int     // threads of the whole node that were ready to run at the end, apart from the one that looked
 }
 
 const (
@@ -26,26 +36,35 @@ const (
 	lookCost = 0.01
 )
 
-// starved returns the share of time since the last look during which the most delayed thread waited for
-// a processor. ok is false if it is too early for another look.
-func (d *runDelay) starved() (share float64, ok bool) {
+// measure returns the load since the last look. ok is false if it is too early for another look.
+func (d *runDelay) measure() (l load, ok bool) {
 	begun := time.Now()
 	since := begun.Sub(d.at)
 	if since < max(lookEvery, time.Duration(float64(d.cost)/lookCost)) {
-		return 0, false
+		return l, false
 	}
-	now := map[int]time.Duration{}
-	var longest time.Duration
+	now := map[int]times{}
 	for _, pid := range d.processes() {
 		for _, tid := range threads(pid) {
-			now[tid] = threadWaited(pid, tid)
-			if before, known := d.waited[tid]; known {
-				longest = max(longest, now[tid]-before)
+			t := threadTimes(pid, tid)
+			now[tid] = t
+			if before, known := d.threads[tid]; known && t.ran >= before.ran {
+				l.starved = max(l.starved, float64(t.waited-before.waited)/float64(since))
+				l.wanted += float64(t.ran-before.ran+t.waited-before.waited) / float64(since)
 			}
 		}
 	}
-	d.at, d.waited, d.cost = begun, now, time.Since(begun)
-	return float64(longest) / float64(since), true
+	l.others = runnable() - 1
+	d.at, d.threads, d.cost = begun, now, time.Since(begun)
+	return l, true
+}
+
+// runnable returns the number of threads that run or are ready to (proc_loadavg(5)), or 0 if that is unknown.
+func runnable() (n int) {
+	b, _ := os.ReadFile("/proc/loadavg")
+	var average float64
+	_, _ = fmt.Sscanf(string(b), "%f %f %f %d/", &average, &average, &average, &n)
+	return n
 }
 
 // threads returns the thread IDs of a process, or none if it has ended.
@@ -63,16 +82,11 @@ func threads(pid int) (tids []int) {
 	return tids
 }
 
-// threadWaited returns how long a thread has waited for processors since it was created. That is the
-// second number of its schedstat, in nanoseconds. It is 0 if the kernel does not count it.
-func threadWaited(pid, tid int) time.Duration {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/schedstat", pid, tid))
-	if err != nil {
-		return 0
+// threadTimes returns the first two numbers of a thread's schedstat. They are 0 if the kernel does not count them.
+func threadTimes(pid, tid int) (t times) {
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/schedstat", pid, tid)) // the thread may have ended
+	if _, err := fmt.Sscan(string(b), &t.ran, &t.waited); err != nil {
+		return times{}
 	}
-	var ran, waited int64
-	if _, err := fmt.Sscan(string(b), &ran, &waited); err != nil {
-		return 0
-	}
-	return time.Duration(waited)
+	return t
 }

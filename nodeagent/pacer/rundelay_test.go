@@ -40,7 +40,7 @@ func TestRunDelay_SharedProcessor(t *testing.T) {
 	defer stop.Store(true)
 	d := runDelay{processes: func() []int { return []int{os.Getpid()} }}
 	for begun := time.Now(); time.Since(begun) < 30*time.Second; runtime.Gosched() {
-		if share, ok := d.starved(); ok && share > starvedShare && share <= 1.1 {
+		if l, ok := d.measure(); ok && l.starved > starvedShare && l.starved <= 1.1 && l.wanted > 1 && l.others >= 2 {
 			return
 		}
 	}
@@ -49,10 +49,10 @@ func TestRunDelay_SharedProcessor(t *testing.T) {
 
 func TestRunDelay_ProcessThatHasEnded(t *testing.T) {
 	d := runDelay{processes: func() []int { return []int{1 << 30} }}
-	if share, ok := d.starved(); !ok || share != 0 {
-		t.Errorf("starved = %v, %v, want nobody", share, ok)
+	if l, ok := d.measure(); !ok || l.starved != 0 || l.wanted != 0 {
+		t.Errorf("load = %+v, %v, want nobody", l, ok)
 	}
-	if _, ok := d.starved(); ok {
+	if _, ok := d.measure(); ok {
 		t.Error("looked twice at once")
 	}
 }
