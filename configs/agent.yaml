@@ -33,6 +33,13 @@ memory_mib: 65536 # for all guests, and the files that branches share; default: 
 # about 10 MiB for each GiB of uncompressed data in them, and is not part of agent_mib.
 agent_mib: 12288
 # capture_mib: 8192 # part of agent_mib for copies of guest memory; default: two thirds
+# If guests overwrite more than capture_mib before a checkpoint has stored it, the old contents go to a local
+# disk, in a file without a name. They are encrypted if the repository is, with a key that is only in memory.
+# If that disk is full, hangs or is missing, guests wait for the repository. If it loses data, the checkpoint
+# fails, and the agent does without the disk until it is restarted.
+# spill_dir: /local   # on ext4, XFS, Btrfs, F2FS or ZFS; default: state_dir
+# spill_mib: 102400   # default and maximum: half of the free space that scratch_mib leaves
+# no_spill: true
 console_mib: 64   # console output to keep for each guest; older output is dropped
 # While a checkpoint reads the guests' disks, the agent keeps the old content of data that the guests
 # overwrite, in state_dir. If that takes more disk space than this, the checkpoint fails, and the
@@ -49,8 +56,8 @@ console_mib: 64   # console output to keep for each guest; older output is dropp
 #   size_mib: 16384
 #   failure_group: rack1
 drain_budget: 2s  # how long to wait before a pause until the guest has received its frames
-# The agent stores a checkpoint more slowly while guests wait for processors. Without this pacing,
-# checkpoints are durable sooner, but guests answer more slowly meanwhile.
+# The agent stores on the processors that guests leave idle, but on at least one in eight, and on all while a
+# guest waits for it. Without this pacing, checkpoints are durable sooner, but guests are slower meanwhile.
 # no_pacing: true
 # If a base image outside the repository (path:) contains a page of memory or of a disk, a checkpoint
 # only refers to that page. Without references, it stores the page. See docs/images.md.

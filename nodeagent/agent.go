@@ -155,9 +155,10 @@ func (a *Agent) assemble(p parts) {
 		Settings: a.cfg.Tier, Node: a.cfg.Name, StateDir: a.cfg.StateDir, Identity: a.cfg.Identity,
 		Storage: a.storage, Pacer: background, Reading: a.reading, Room: memory.TierRoom, Log: a.log,
 	})
+	scratch := capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes)
 	a.rounds = &member.Node{
 		Host: a.host, Wire: a.wire, Storage: a.storage, Tier: a.tier, Images: images, Watchdog: p.watchdog,
-		Budget: capture.NewBudget(a.cfg.CaptureBytes), Scratch: capture.NewScratch(a.cfg.StateDir, a.cfg.ScratchBytes), Pacer: background, QEMU: p.qemu.Version.String(),
+		Budget: a.newBudget(scratch), Scratch: scratch, Pacer: background, QEMU: p.qemu.Version.String(),
 		Observer: a.observer, Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
 	if err := yama.Check(); err != nil {

@@ -113,6 +113,12 @@ type Config struct {
 	// the free space. Default: half of the free space.
 	ScratchBytes int64
 
+	// SpillDir is a directory on a local disk for the old contents of memory that exceed CaptureBytes. They take at
+	// most SpillBytes, and half of its free space. Defaults: StateDir, and no limit.
+	SpillDir   string
+	SpillBytes int64
+	NoSpill    bool // guests wait for the repository instead
+
 	// LazyBytesPerSecond limits how fast lazy disks are copied in the background. Data that a guest or
 	// a checkpoint waits for is exempt. Default: no limit.
 	LazyBytesPerSecond int64
@@ -246,6 +252,9 @@ func (c *Config) Validate() error {
 	}
 	if c.ScratchBytes < 0 {
 		errs = append(errs, errors.New("scratch_mib: must not be negative"))
+	}
+	if c.SpillBytes < 0 {
+		errs = append(errs, errors.New("spill_mib: must not be negative; no_spill turns spilling off"))
 	}
 	if c.LazyBytesPerSecond < 0 {
 		errs = append(errs, errors.New("lazy_mib_per_s: must not be negative"))

@@ -14,6 +14,7 @@
 //	pages       (internal) owns what is known about a guest's memory and disks
 //	hostfile    opens the files of this node that specifications name
 //	tier        keeps transient checkpoints, and drains them
+//	spill       (internal) keeps old contents of memory on the node's disk
 //	storage     opens the repository
 //
 // They use these packages:

@@ -10,7 +10,7 @@
 //
 // Both take memory from the node's Budget. If a copy does not fit into it, the data is stored
 // directly from its source, and the guest stays paused until then. If the old content of pages does
-// not fit, a guest that writes waits until the page has been read.
+// not fit, it is spilled to the node's disk. Failing that, a guest that writes waits until the page has been read.
 //
 // # Live capture in a round
 //
@@ -18,7 +18,7 @@
 // descriptor, and only the agent holds it). At save-memory, the agent copies the memory written since then or, if
 // that is too much, protects it again. From resume until persist has read a page, a write first saves the page's
 // old contents. Each vCPU gets a thread for these faults, up to 16. For a sequential writer, the step grows from 16
-// KiB to 2 MiB, and the agent saves the next 8 MiB ahead of it.
+// KiB to 2 MiB, and the agent saves the next 8 MiB ahead of it. On huge pages, every step is a whole page.
 //
 // The protection stays in place between rounds. A write lifts it from a chunk of 2 MiB, and the next round reads
 // only these chunks. A full checkpoint reads everything. So does an audit, which fails if a chunk has changed
@@ -42,7 +42,6 @@ import (
 	"io"
 	"os"
 	"runtime"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -50,54 +49,6 @@ import (
 	"fermata/imageio/extent"
 	"fermata/vmm/descriptor"
 )
-
-// ErrOverBudget means that a copy does not fit into the Budget.
-var ErrOverBudget = errors.New("memory budget of captures is used up")
-
-// Budget bounds the memory that all captures of a node take together, in bytes.
-//
-// Concurrency: safe for use by several goroutines.
-type Budget struct {
-	size     int64       // immutable
-	recycled chan []byte // slabs that no pool has
-
-	mu   sync.Mutex
-	free int64 // guarded by mu
-}
-
-// NewBudget returns a budget of n bytes.
-func NewBudget(n int64) *Budget {
-	return &Budget{size: n, free: n, recycled: make(chan []byte, recycledSlabs)}
-}
-
-// spared returns the part of the budget that is not spent on guesses, but left for pages that guests do write to.
-func (b *Budget) spared() int64 { return b.size / 4 }
-
-// Free returns how much memory is left, in bytes.
-func (b *Budget) Free() int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.free
-}
-
-func (b *Budget) take(n int64) bool { return b.takeAbove(n, 0) }
-
-// takeAbove takes n bytes if at least floor bytes are left afterwards.
-func (b *Budget) takeAbove(n, floor int64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if n > b.free-floor {
-		return false
-	}
-	b.free -= n
-	return true
-}
-
-func (b *Budget) give(n int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.free += n
-}
 
 // Copy is a copy of a file that holds a guest's memory block or a disk overlay. Holes and zero
 // pages take no memory.

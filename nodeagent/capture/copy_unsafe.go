@@ -23,6 +23,33 @@ func mapAnonymous(size int64) ([]byte, error) {
 	return b, nil
 }
 
+// mapSlab maps a slab at the boundary of a huge page, or returns nil. Linux 6.1 does not align it by itself. The upper
+// end is kept, so that it joins the slab before it: a process may have only 65,530 mappings.
+//
+// Why unsafe: unix.Munmap cannot unmap a part. Why safe: the slice lies within the part that stays mapped.
+func mapSlab() []byte {
+	const size = 2 * slabBytes
+	room, err := unix.MmapPtr(-1, 0, nil, size, unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	if err != nil {
+		return nil
+	}
+	below := slabBytes - uintptr(room)%slabBytes
+	_ = unix.MunmapPtr(room, below) // pages that stay are never touched
+	if above := slabBytes - below; above > 0 {
+		_ = unix.MunmapPtr(unsafe.Add(room, size-above), above)
+	}
+	bytes := unsafe.Slice((*byte)(unsafe.Add(room, below)), slabBytes)
+	_ = unix.Madvise(bytes, unix.MADV_HUGEPAGE) // see mapAnonymous
+	return bytes
+}
+
+func unmapSlab(bytes []byte) {
+	if unix.MunmapPtr(unsafe.Pointer(unsafe.SliceData(bytes)), slabBytes) != nil { // there are too many mappings
+		_ = unix.Madvise(bytes, unix.MADV_DONTNEED)
+	}
+}
+
 // mapFile maps the first size bytes of f for reading.
 func mapFile(f *os.File, size int64) ([]byte, error) {
 	b, err := unix.Mmap(int(f.Fd()), 0, int(size), unix.PROT_READ, unix.MAP_SHARED)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -38,15 +37,17 @@ type Allowance struct {
 
 // Study watches the guest's writes for a moment. If it has a hot working set, Study prepares memory for a copy of
 // it, and decides whether the next cut copies it during the pause. Otherwise it prepares as much memory as the last
-// cut has used. It returns at once if Arm has found little written.
+// cut has used. It returns at once if Arm has found little written, and does not watch a set that is known.
 //
 // Preconditions: Arm has succeeded. Concurrency and errors: as for Arm.
 func (t *Tracker) Study(ctx context.Context, a Allowance) error {
-	if t.pool == nil || t.fine.Load() || t.protected < t.leastHot {
+	if t.pool == nil || t.fine.Load() {
 		return nil
 	}
-	room := t.budget.Free() - t.budget.spared() - a.KeepBytes
-	hot, err := t.findHot(ctx, room)
+	if confirmed, err := t.confirmKnown(ctx, a); confirmed || err != nil || t.protected < t.leastHot {
+		return err
+	}
+	hot, err := t.findHot(ctx, t.room(a))
 	if err != nil {
 		return err
 	}
@@ -57,6 +58,14 @@ func (t *Tracker) Study(ctx context.Context, a Allowance) error {
 		t.warm(ctx, min(last.pool.peakBytes(), t.protected)-warmBytes, a)
 	}
 	return t.protectOpen(ctx)
+}
+
+// room returns how much memory a hot working set may take.
+func (t *Tracker) room(a Allowance) int64 { return t.budget.Free() - t.budget.spared() - a.KeepBytes }
+
+// covers reports whether the pause may copy size bytes.
+func (a Allowance) covers(size int64) bool {
+	return float64(size) <= copyRate*float64(copiers())*a.Pause.Seconds()
 }
 
 // warm prepares more memory for pre-images. It returns false if ctx has ended, or the budget has no room.
@@ -83,9 +92,7 @@ func (t *Tracker) findHot(ctx context.Context, room int64) ([]chunkRef, error) {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
-		t.mu.Lock()
-		open := slices.Clone(t.open)
-		t.mu.Unlock()
+		open := t.openChunks()
 		now := int64(len(open)) * chunkBytes
 		switch outruns := float64(now-before) > copyRate*time.Since(looked).Seconds(); {
 		case now > room, !outruns && now < t.leastHot:
@@ -103,16 +110,19 @@ func (t *Tracker) plan(ctx context.Context, hot []chunkRef, a Allowance) error {
 	if !t.warm(ctx, size, a) {
 		return context.Cause(ctx) // nil if another guest has taken the room
 	}
-	for _, ref := range hot {
-		ch := ref.chunk()
-		ch.mu.Lock()
-		ch.hot = t.arms.Load()
-		ch.mu.Unlock()
-	}
-	if float64(size) <= copyRate*float64(copiers())*a.Pause.Seconds() {
+	if markHot(hot, t.arms.Load()); a.covers(size) {
 		t.inPause = a.Pause
 	}
 	return nil
+}
+
+func markHot(chunks []chunkRef, arm uint64) {
+	for _, ref := range chunks {
+		ch := ref.chunk()
+		ch.mu.Lock()
+		ch.hot = arm
+		ch.mu.Unlock()
+	}
 }
 
 func copiers() int { return min(runtime.NumCPU(), maxCopiers) }
@@ -135,6 +145,7 @@ func (t *Tracker) copyHot(c *Snapshot, refs []chunkRef) error {
 		}
 		err := c.saveWhole(ref, ch, true)
 		if err == nil {
+			ch.costly = c.number
 			copied.Add(ref.region.chunkExtent(ref.index).Len)
 		}
 		if errors.Is(err, ErrOverBudget) {

@@ -1,10 +1,11 @@
 package capture
 
 import (
-	"fmt"
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/nodeagent/internal/spill"
 )
 
 // slabBytes is how much memory a pool takes from the budget at a time. It is large enough for the
@@ -24,17 +25,15 @@ type pool struct {
 	budget *Budget // immutable
 	unit   int64   // size of a slot, in bytes; immutable
 
-	recycles bool // close leaves some slabs to the next pool; set before the cut
-
-	mu    sync.Mutex
-	all   []*slab  // only grows until close; guarded by mu
-	spare []*slab  // slabs that no chunk has, and that are not divided into slots; guarded by mu
-	slabs [][]byte // memory of the slots; only grows until close; guarded by mu
-	slots []slot   // guarded by mu
-	free  int32    // first free slot, or noSlot; guarded by mu
-	used  int64    // bytes in use; guarded by mu
-	peak  int64    // largest value of used so far; guarded by mu
-	shut  bool     // the pool is closed; guarded by mu
+	mu     sync.Mutex
+	spare  [][]byte       // slabs that warm has prepared; guarded by mu
+	wholes map[*slab]bool // slabs that chunks have; guarded by mu
+	slabs  [][]byte       // memory of the slots; only grows until close; guarded by mu
+	slots  []slot         // guarded by mu
+	free   int32          // first free slot, or noSlot; guarded by mu
+	used   int64          // bytes in use; guarded by mu
+	peak   int64          // largest value of used so far; guarded by mu
+	shut   bool           // the pool is closed; guarded by mu
 }
 
 // slot is the list entry of a pre-image.
@@ -43,16 +42,18 @@ type slot struct {
 	unit int32 // index of the unit in its chunk
 }
 
-func newPool(b *Budget, unit int64) *pool { return &pool{budget: b, unit: unit, free: noSlot} }
+func newPool(b *Budget, unit int64) *pool {
+	return &pool{budget: b, unit: unit, free: noSlot, wholes: map[*slab]bool{}}
+}
 
 // warm grows the pool to size bytes, but beyond its first slab only within the first half of the budget. Other guests
 // need the rest: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
 //
 // Preconditions: no cut uses the pool yet.
 func (p *pool) warm(size int64) {
-	for int64(len(p.all))*slabBytes < size {
+	for int64(len(p.spare))*slabBytes < size {
 		floor := p.budget.size / 2
-		if len(p.all) == 0 {
+		if len(p.spare) == 0 {
 			floor = 0
 		}
 		if !p.warmSlab(floor) {
@@ -68,75 +69,43 @@ func (p *pool) warm(size int64) {
 func (p *pool) warmSlab(floor int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.grow(floor) {
+	bytes := p.budget.takeSlab(floor)
+	if bytes == nil {
 		return false
 	}
 	// Kernels before 5.14 do not support this. The first faults are then slower.
-	_ = unix.Madvise(p.spare[len(p.spare)-1].bytes, unix.MADV_POPULATE_WRITE)
+	_ = unix.Madvise(bytes, unix.MADV_POPULATE_WRITE)
+	p.spare = append(p.spare, bytes)
 	return true
 }
 
-// grow adds a spare slab if the budget then has floor bytes left.
+// pop returns a spare slab, or else one of the budget if that then has floor bytes left, or else nil.
 //
 // Preconditions: mu is held.
-func (p *pool) grow(floor int64) bool {
-	if p.shut || !p.budget.takeAbove(slabBytes, floor) {
-		return false
-	}
-	bytes, err := p.budget.newSlab()
-	if err != nil {
-		p.budget.give(slabBytes)
-		return false
-	}
-	s := &slab{bytes: bytes}
-	p.all, p.spare = append(p.all, s), append(p.spare, s)
-	return true
-}
-
-// recycledSlabs is how many slabs a node keeps between frequent cuts, beyond its budget. Clearing a new one takes
-// longer than the pause.
-const recycledSlabs = 8
-
-func (b *Budget) newSlab() ([]byte, error) {
-	select {
-	case bytes := <-b.recycled:
-		return bytes, nil
-	default:
-		return mapAnonymous(slabBytes)
-	}
-}
-
-func (b *Budget) recycle(bytes []byte) (kept bool) {
-	select {
-	case b.recycled <- bytes:
-		return true
-	default:
-		return false
-	}
-}
-
-// pop removes a spare slab, or returns nil if there is no more memory.
-//
-// Preconditions: mu is held.
-func (p *pool) pop() *slab {
-	if len(p.spare) == 0 && !p.grow(0) {
+func (p *pool) pop(floor int64) []byte {
+	last := len(p.spare) - 1
+	switch {
+	case p.shut:
 		return nil
+	case last < 0:
+		return p.budget.takeSlab(floor)
 	}
-	s := p.spare[len(p.spare)-1]
-	p.spare = p.spare[:len(p.spare)-1]
-	return s
+	bytes := p.spare[last]
+	p.spare = p.spare[:last]
+	return bytes
 }
 
-// divide turns a slab into free slots. It returns false if there is no more memory.
+// divide turns a slab into free slots. It returns false if there is no more memory. Slots cannot be spilled, so they
+// leave the slabs alone with which that goes on.
 //
 // Preconditions: mu is held.
 func (p *pool) divide() bool {
-	s := p.pop()
-	if s == nil {
+	bytes := p.pop(p.budget.spiller.reserve())
+	if bytes == nil {
 		return false
 	}
 	first := int32(len(p.slots))
-	p.slabs = append(p.slabs, s.bytes)
+	p.slabs = append(p.slabs, bytes)
 	for i := range int32(slabBytes / p.unit) {
 		p.slots = append(p.slots, slot{next: p.free})
 		p.free = first + i
@@ -152,11 +121,14 @@ func (p *pool) takeSlab(certain bool) *slab {
 	if !certain && p.budget.Free()+int64(len(p.spare)-1)*slabBytes < p.budget.spared() {
 		return nil
 	}
-	s := p.pop()
-	if s != nil {
-		p.used += slabBytes
-		p.peak = max(p.peak, p.used)
+	bytes := p.pop(0)
+	if bytes == nil {
+		return nil
 	}
+	s := &slab{bytes: bytes}
+	p.wholes[s] = true
+	p.used += slabBytes
+	p.peak = max(p.peak, p.used)
 	return s
 }
 
@@ -164,8 +136,41 @@ func (p *pool) takeSlab(certain bool) *slab {
 func (p *pool) putSlab(s *slab) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.spare = append(p.spare, s)
-	p.used -= slabBytes
+	p.drop(s)
+}
+
+// drop is putSlab for a caller that holds mu.
+func (p *pool) drop(s *slab) {
+	delete(p.wholes, s)
+	if s.piece != nil {
+		s.freePiece()
+		return
+	}
+	if p.used -= slabBytes; !s.lent {
+		p.budget.giveSlab(s.bytes)
+	}
+}
+
+// lend keeps the memory of a slab from being used again until takeBack, even beyond close.
+func (p *pool) lend(s *slab) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.lent = true
+}
+
+// takeBack ends lend. If piece is not nil, it takes the place of the slab's memory.
+//
+// Preconditions: with a piece, the slab's chunk is locked and still has it.
+func (p *pool) takeBack(s *slab, piece *spill.Piece) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.lent = false; piece != nil || !p.wholes[s] {
+		p.budget.giveSlab(s.bytes)
+	}
+	if piece != nil {
+		s.bytes, s.piece = nil, piece
+		p.used -= slabBytes
+	}
 }
 
 // take takes a slot for a unit and links it in front of the list that begins with head. It returns
@@ -224,19 +229,15 @@ func (p *pool) peakBytes() int64 {
 }
 
 // close frees all memory. No slot may be in use.
-func (p *pool) close() error {
+func (p *pool) close() {
+	defer p.budget.offerIdle()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var first error
-	for _, s := range p.all {
-		if p.recycles && p.budget.recycle(s.bytes) {
-			continue
-		}
-		if err := unix.Munmap(s.bytes); err != nil && first == nil {
-			first = fmt.Errorf("free pre-images: %w", err)
-		}
+	for s := range p.wholes {
+		p.drop(s)
 	}
-	p.budget.give(int64(len(p.all)) * slabBytes)
-	p.all, p.spare, p.slabs, p.slots, p.free, p.shut = nil, nil, nil, nil, noSlot, true
-	return first
+	for _, bytes := range append(p.spare, p.slabs...) {
+		p.budget.giveSlab(bytes)
+	}
+	p.spare, p.slabs, p.slots, p.free, p.shut = nil, nil, nil, noSlot, true
 }

@@ -28,11 +28,17 @@ var ErrExposed = errors.New("guest memory lost its write protection during the c
 func (t *Tracker) protect(ref chunkRef, first, n int) error {
 	ref.chunk().faults = 0
 	ref.chunk().wide.Store(false)
-	protect := t.fd.Protect
-	if ref.region.anonymous && t.relay == nil { // with a relay, pages that do not exist fault anyway
-		protect = t.fd.ProtectAnonymous
+	ref.notePartial(n)
+	var err error
+	switch units := ref.region.units(ref.index, first, n); {
+	case ref.region.huge:
+		err = t.protectHuge(ref.chunk(), units)
+	case ref.region.anonymous && t.relay == nil: // with a relay, pages that do not exist fault anyway
+		err = t.fd.ProtectAnonymous(units)
+	default:
+		err = t.fd.Protect(units)
 	}
-	if err := protect(ref.region.units(ref.index, first, n)); err != nil {
+	if err != nil {
 		return fmt.Errorf("protect memory %s: %w", ref.region.name, err)
 	}
 	return nil

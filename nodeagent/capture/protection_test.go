@@ -74,6 +74,7 @@ func trackOwn(t *testing.T, anonymous bool) *ownMemory {
 	check(t, err)
 	check(t, u.Register(uffd.Range{Addr: b.Addr, Len: ownBytes}))
 	m := &ownMemory{Tracker: NewBudget(64<<20).newTracker(u, []*region{r}), t: t, mem: mem}
+	m.pid = os.Getpid()
 	m.start()
 	t.Cleanup(func() { check(t, m.Close()) })
 	return m

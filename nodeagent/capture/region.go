@@ -39,6 +39,8 @@ type region struct {
 
 	anonymous bool   // the block is read through the process, and has no file of its own; immutable
 	private   bool   // it is anonymous only where it was written, see Block; immutable
+	huge      bool   // it is anonymous, and had transparent huge pages when tracking began; immutable
+	pid       int    // of the process, if that can be read without file; immutable
 	relay     Relay  // see Tracker; immutable
 	holes     *holes // nil unless the block is anonymous and has a relay; immutable
 }
@@ -50,7 +52,7 @@ type region struct {
 //
 //   - If there is no cut, or the cut does not need the chunk (any more), the unit is opened.
 //   - If the cut still has to sweep the chunk, the unit's pre-image is saved before it is opened.
-//   - If there is no memory for the pre-image, the writer is blocked until the sweep reaches the chunk.
+//   - If there is no memory for the pre-image, the writer is blocked until there is, or the sweep reaches the chunk.
 type chunk struct {
 	mu sync.Mutex
 
@@ -64,6 +66,8 @@ type chunk struct {
 	// What is known about the guest's way of writing; only speed depends on it:
 	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
 	hot    uint64        // the last Arm after which it belonged to a hot working set, or 0; guarded by mu
+	costly uint64        // the last cut that it has cost a whole copy because of the guest's writes, or 0; guarded by mu
+	split  bool          // the Tracker has split its huge page; guarded by mu
 	opens  uint32        // how often units were opened; guarded by mu
 	wide   atomic.Bool   // all units are open
 	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0
@@ -73,6 +77,7 @@ type chunk struct {
 	changed   bool   // the chunk may have been written to since the cut's base; guarded by mu
 	differs   bitmap // if changed: the units for which that holds; guarded by mu
 	capturing bool   // the cut takes the chunk and has not swept it yet; guarded by mu
+	reached   bool   // the sweep has begun to read it; guarded by mu
 	settled   bool   // the cut does not depend on the protection of the chunk any more; guarded by mu
 	saved     bitmap // units whose content at the cut was saved or swept; guarded by mu
 	blocked   bitmap // units with blocked writers; guarded by mu
@@ -91,7 +96,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 		ch.seen = c.number
 		ch.changed, ch.differs = ch.touched > c.base, ch.writes.since(c.base)
 		ch.capturing = ch.changed || c.full && ch.data || ch.wanted != 0 && ch.wanted == c.arm
-		ch.settled = false
+		ch.reached, ch.settled = false, false
 		ch.saved, ch.blocked, ch.images, ch.whole = bitmap{}, bitmap{}, noSlot, nil
 	}
 	return ch.capturing && !c.ended.Load()
@@ -150,7 +155,7 @@ func (r *region) readFor(c *Snapshot, p []byte, off int64) error {
 func (r *region) read(p []byte, off int64) error {
 	holeEnd, doubted := off, int64(-1)
 	for len(p) > 0 {
-		n, err := unix.Pread(int(r.file.Fd()), p, r.base+off)
+		n, err := r.readSome(p, off)
 		if err == unix.EINTR {
 			continue
 		}
@@ -177,6 +182,18 @@ func (r *region) read(p []byte, off int64) error {
 		p, off = p[n:], off+int64(n)
 	}
 	return nil
+}
+
+// readSome is one system call of read. The memory file of a process copies each page twice, but unlike
+// process_vm_readv it does not wait for missing pages.
+func (r *region) readSome(p []byte, off int64) (int, error) {
+	if r.pid == 0 {
+		return unix.Pread(int(r.file.Fd()), p, r.base+off)
+	}
+	local := unix.Iovec{Base: &p[0]}
+	local.SetLen(len(p))
+	remote := unix.RemoteIovec{Base: uintptr(r.addr) + uintptr(off), Len: len(p)}
+	return unix.ProcessVMReadv(r.pid, []unix.Iovec{local}, []unix.RemoteIovec{remote}, 0)
 }
 
 // touch marks the chunks that overlap set as changed for the next cut, number n.

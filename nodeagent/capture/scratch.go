@@ -27,18 +27,34 @@ func NewScratch(dir string, limit int64) *Scratch { return &Scratch{dir: dir, li
 // Reserve reserves space for a round and returns its size in bytes: half of what is free, but at
 // most the limit. The caller returns it with Release.
 func (s *Scratch) Reserve() (int64, error) {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(s.dir, &fs); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", s.dir, err)
+	free, err := s.free()
+	if err != nil {
+		return 0, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := max(int64(fs.Bavail)*fs.Bsize-s.reserved, 0) / 2
+	n := max(free-s.reserved, 0) / 2
 	if s.limit > 0 {
 		n = min(n, s.limit)
 	}
 	s.reserved += n
 	return n, nil
+}
+
+// Unreserved returns the free space that no round has reserved.
+func (s *Scratch) Unreserved() (int64, error) {
+	free, err := s.free()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(free-s.reserved, 0), err
+}
+
+func (s *Scratch) free() (int64, error) {
+	var fs unix.Statfs_t
+	if err := unix.Statfs(s.dir, &fs); err != nil {
+		return 0, fmt.Errorf("free space of %s: %w", s.dir, err)
+	}
+	return int64(fs.Bavail) * fs.Bsize, nil
 }
 
 // Release returns reserved space.

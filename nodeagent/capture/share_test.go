@@ -7,11 +7,7 @@ func TestPool_WarmLeavesRoomForOtherGuests(t *testing.T) {
 	budget := NewBudget(2 * warmBytes)
 	for guest := range 8 {
 		p := newPool(budget, pageBytes)
-		defer func() {
-			if err := p.close(); err != nil {
-				t.Error(err)
-			}
-		}()
+		defer p.close()
 		p.warm(warmBytes)
 		if _, _, ok := p.take(0, noSlot); !ok {
 			t.Fatalf("guest %d has no room for its first pre-image", guest+1)

@@ -21,8 +21,8 @@ var ErrStalled = errors.New("guest waited too long for storage")
 // reading is called the sweep. If the guest writes to the unit first, a fault handler saves it as a
 // pre-image.
 //
-// Pre-images take memory from the Budget. When that is used up, a guest that writes to a unit which
-// the sweep has not reached waits. The sweep then reads that unit next (see Source.Urgent). If a write has
+// Pre-images take memory from the Budget, or are spilled. When neither is possible, a guest that writes to a unit
+// which the sweep has not reached waits. The sweep then reads that unit next (see Source.Urgent). If a write has
 // waited for as long as the cut's patience, the cut is abandoned and all readers of a Source get
 // ErrStalled.
 //
@@ -48,6 +48,7 @@ type Snapshot struct {
 	faults  atomic.Uint64 // number of write faults
 	longest atomic.Int64  // longest wait of a write, in nanoseconds
 	taken   atomic.Int64  // size of what the sweep has to read, in bytes
+	spilled atomic.Int64  // bytes that went to the disk
 	copied  int64         // bytes copied during the pause; immutable after Tracker.Snapshot
 
 	copiedHot int64 // the same for a hot working set, which copied does not include
@@ -89,6 +90,7 @@ func (t *Tracker) Snapshot(patience time.Duration, hidden Hidden) (*Snapshot, er
 	}
 	c.lasts, c.expire = context.WithCancel(context.Background())
 	t.pool = nil
+	t.budget.spiller.add(c)
 	// A page whose exclusion has changed since the base differs from it even if nobody has written
 	// to it.
 	for _, r := range t.regions {
@@ -145,8 +147,9 @@ func (t *Tracker) close(c *Snapshot, ref chunkRef) error {
 	for i := range unsaved {
 		unsaved[i] &^= ch.saved[i]
 	}
+	copies := !t.final && !t.keepsHuge(ref.region)
 	for first, n := range unsaved.runs() {
-		for ; n > 0 && c.copied < hotBytes && !t.final; first, n = first+1, n-1 {
+		for ; n > 0 && c.copied < hotBytes && copies; first, n = first+1, n-1 {
 			err := c.save(ref, ch, first)
 			if errors.Is(err, ErrOverBudget) {
 				break
@@ -300,7 +303,8 @@ func (c *Snapshot) end(err error) {
 			}
 		}
 		// The pool is not used any more, because everybody who locks a chunk checks ended.
-		failed = append(failed, c.pool.close())
+		c.pool.close()
+		t.budget.spiller.remove(c)
 	})
 	if err := errors.Join(failed...); err != nil {
 		t.fail(err)
@@ -325,6 +329,9 @@ func (t *Tracker) openBlocked(c *Snapshot, ref chunkRef, ch *chunk) error {
 		return nil
 	}
 	blocked := ch.blocked
+	if t.keepsHuge(ref.region) {
+		blocked.add(0, ref.region.unitCount(ref.index))
+	}
 	ch.blocked = bitmap{}
 	c.waited(time.Since(c.unblock(ref)))
 	for first, n := range blocked.runs() {
@@ -384,7 +391,9 @@ type Stats struct {
 	LongestWait time.Duration // longest time that a write of the guest has waited
 	CopiedBytes int64         // memory copied during the pause
 	TakenBytes  int64         // memory that had to be read, in whole chunks
-	PeakBytes   int64         // largest size of all pre-images together
+	PeakBytes   int64         // largest size of all pre-images in memory together
+
+	SpilledBytes int64 // pre-images that went to the node's disk
 }
 
 // Stats returns what the cut has cost so far.
@@ -392,6 +401,7 @@ func (c *Snapshot) Stats() Stats {
 	return Stats{
 		WriteFaults: c.faults.Load(), LongestWait: time.Duration(c.longest.Load()),
 		CopiedBytes: c.copied + c.copiedHot, TakenBytes: c.taken.Load(), PeakBytes: c.pool.peakBytes(),
+		SpilledBytes: c.spilled.Load(),
 	}
 }
 

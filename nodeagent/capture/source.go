@@ -115,13 +115,16 @@ func (s *Source) ReadAt(p []byte, off int64) (int, error) {
 func (s *Source) sweep(p []byte, off int64) error {
 	ref := chunkRef{s.region, int(off / chunkBytes)}
 	ch := ref.chunk()
+	err := s.cut.reach(ch)
 	ch.mu.Lock()
 	ch.meet(s.cut)
 	saved := ch.whole.holds(s.region.unit, off%chunkBytes, int64(len(p)))
 	ch.mu.Unlock()
 	// The chunk is not locked here, so writes of the guest do not wait for the read. A unit that
 	// changes meanwhile has a pre-image by then, which replaces what was read.
-	err := s.region.await(s.cut.lasts, s.region.chunkExtent(ref.index))
+	if err == nil {
+		err = s.region.await(s.cut.lasts, s.region.chunkExtent(ref.index))
+	}
 	if err == nil && !saved {
 		err = s.region.readFor(s.cut, p, off)
 	}
@@ -156,8 +159,9 @@ func (s *Source) sweep(p []byte, off int64) error {
 	}
 	if s.swept(ref, ch) {
 		ch.capturing, ch.settled = false, true
+		return s.cut.tracker.openBlocked(s.cut, ref, ch)
 	}
-	if open.empty() {
+	if open.empty() || s.cut.tracker.keepsHuge(s.region) {
 		return nil
 	}
 	for u, n := range open.runs() {

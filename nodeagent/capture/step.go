@@ -33,7 +33,7 @@ func (t *Tracker) stepAt(ref chunkRef, ch *chunk, unit int, hot bool) step {
 		s.whole, s.certain, s.direction = true, true, 1
 		return s
 	}
-	s.whole = ch.faults >= t.denseAt(ref, ch)
+	s.whole = ch.faults >= t.denseAt(ref, ch) || t.keepsHuge(r)
 	below, above := ch.open.runBeside(unit, -1), ch.open.runBeside(unit, 1)
 	if unit == 0 && r.isWide(ref.index-1) {
 		below = maxUnits

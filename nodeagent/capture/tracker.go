@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,8 +61,8 @@ type Block struct {
 // Only Snapshot.Keep makes the Tracker forget what was written. If a checkpoint fails, the next one just
 // has to read more.
 //
-// Lock order (outermost first): Tracker.serving, then chunk.mu, then Tracker.mu, Snapshot.mu or pool.mu,
-// then Budget.mu. Only one chunk is locked at a time.
+// Lock order (outermost first): Tracker.serving, then chunk.mu, then spiller.mu, then Tracker.mu, Snapshot.mu or
+// pool.mu, then Budget.mu. Only one chunk is locked at a time.
 //
 // Concurrency: only one goroutine at a time may call Arm, Study, Rearm, Snapshot, Disarm and Close. Faults are
 // handled concurrently.
@@ -103,6 +104,7 @@ type Tracker struct {
 	protected int64         // bytes that the last Arm has protected, in whole chunks
 	inPause   time.Duration // how long the next cut may copy the hot working set; 0: it does not
 	final     bool          // see SetFinal
+	known     knownSet      // see known.go
 
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
@@ -133,6 +135,9 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 	var regions []*region
 	for _, bl := range blocks {
 		r, err := locate(p.PID, bl)
+		if err == nil && r.anonymous {
+			err = r.readFrom(p.PID)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("memory %s: %w", bl.Name, err)
 		}
@@ -289,9 +294,9 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	if t.pool == nil {
 		t.pool = newPool(t.budget, t.unit())
 	}
-	switch t.pool.recycles = t.fine.Load(); {
+	switch {
 	case t.final:
-	case t.pool.recycles:
+	case t.fine.Load():
 		t.pool.warm(hotBytes)
 	default:
 		t.pool.warm(warmBytes)
@@ -306,6 +311,8 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	if err := t.protectRest(ctx); err != nil {
 		return err
 	}
+	t.mendHugePages(ctx)
+	t.leaveKnownOpen()
 	t.armed.Store(true)
 	if err := t.protectOpen(ctx); err != nil {
 		return err
@@ -370,10 +377,7 @@ func (t *Tracker) Rearm(ctx context.Context) error {
 }
 
 func (t *Tracker) openBytes() (n int64) {
-	t.mu.Lock()
-	refs := append([]chunkRef(nil), t.open...)
-	t.mu.Unlock()
-	for _, ref := range refs {
+	for _, ref := range t.openChunks() {
 		ch := ref.chunk()
 		ch.mu.Lock()
 		if !t.staysOpen(ch) {
@@ -433,6 +437,13 @@ func (t *Tracker) takeOpen() []chunkRef {
 	return refs
 }
 
+// openChunks returns the chunks that may have open units.
+func (t *Tracker) openChunks() []chunkRef {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Clone(t.open)
+}
+
 // list adds a chunk to the list of chunks with open units.
 func (t *Tracker) list(ref chunkRef) {
 	t.mu.Lock()
@@ -444,12 +455,11 @@ func (t *Tracker) list(ref chunkRef) {
 func (t *Tracker) Disarm() error {
 	t.armed.Store(false)
 	t.inPause = 0
-	if t.pool == nil {
-		return nil
+	if t.pool != nil {
+		t.pool.close()
+		t.pool = nil
 	}
-	p := t.pool
-	t.pool = nil
-	return p.close()
+	return nil
 }
 
 // Close ends tracking and removes all protection. The guest keeps running, but a cut that is still
@@ -465,7 +475,7 @@ func (t *Tracker) Close() (err error) {
 	return err
 }
 
-// serve handles faults. It does not allocate memory.
+// serve handles faults.
 func (t *Tracker) serve(faults []uffd.Fault) {
 	begun := time.Now()
 	for _, f := range faults {
@@ -511,6 +521,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 		if errors.Is(err, ErrOverBudget) {
 			ch.blocked.set(unit)
 			c.block(ref, begun)
+			t.budget.spiller.noteBlocked()
 			return nil
 		}
 		if err != nil {
@@ -523,6 +534,9 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 		}
 	default:
 		first, n = ref.region.around(ref.index, unit, trackStep)
+		if c != nil && !c.ended.Load() && unit == 0 && ref.region.isWide(ref.index-1) {
+			ch.costly = c.number // a sequential writer, which the sweep has only just beaten
+		}
 	}
 	if c != nil {
 		if err := c.verify(ref, ch, first, n); err != nil { // once the units are open, a loss does not show
@@ -554,6 +568,7 @@ func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
 }
 
 func (t *Tracker) unprotect(ref chunkRef, first, n int) error {
+	ref.notePartial(n)
 	if err := t.fd.Unprotect(ref.region.units(ref.index, first, n)); err != nil {
 		return fmt.Errorf("open memory %s: %w", ref.region.name, err)
 	}

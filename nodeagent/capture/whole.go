@@ -1,14 +1,23 @@
 package capture
 
-import "errors"
+import (
+	"errors"
+
+	"fermata/nodeagent/internal/spill"
+)
 
 // A chunk that the guest is about to overwrite is saved whole, with one read into a slab of the pool. That is
 // several times faster than unit by unit.
 
-// slab is a piece of a pool's memory, as large as a chunk.
+// slab is a piece of a pool's memory, as large as a chunk. The lock of its chunk guards it.
 type slab struct {
-	bytes []byte // immutable
-	held  bitmap // if a chunk has the slab: the units whose pre-images are in it; guarded by the chunk's lock
+	bytes []byte // nil while they are only on the disk
+	held  bitmap // the units whose pre-images are in it
+
+	// See spiller.go:
+	lent  bool          // bytes are being written to the disk; guarded by pool.mu
+	piece *spill.Piece  // nil unless they are on the disk
+	back  *spill.Buffer // holds them once they have been read from there
 }
 
 // saveStep saves what a fault is going to open, and returns the units that may be opened. It returns
@@ -19,15 +28,23 @@ func (c *Snapshot) saveStep(ref chunkRef, ch *chunk, unit int) (first, n int, er
 	count := ref.region.unitCount(ref.index)
 	s := c.tracker.stepAt(ref, ch, unit, ch.hot == c.arm)
 	c.copyAhead(ref, s.direction)
+	spills := c.pool.budget.spiller.ready()
 	if s.whole {
-		if err := c.saveWhole(ref, ch, s.certain); err != nil && !errors.Is(err, ErrOverBudget) {
+		ch.costly = c.number
+		if err := c.saveWhole(ref, ch, s.certain || spills); err != nil && !errors.Is(err, ErrOverBudget) {
 			return 0, 0, err
 		}
 	}
-	if ch.saved.count() == count {
+	switch {
+	case ch.saved.count() == count:
 		return 0, count, nil
+	case ch.reached && c.tracker.keepsHuge(ref.region): // the sweep is about to open all of it
+		return 0, 0, ErrOverBudget
 	}
-	return c.saveAround(ref, ch, unit, s)
+	if first, n, err = c.saveAround(ref, ch, unit, s); spills && errors.Is(err, ErrOverBudget) {
+		return 0, count, c.saveWhole(ref, ch, true)
+	}
+	return first, n, err
 }
 
 // saveWhole saves all units of a chunk that are not saved yet. For certain, see pool.takeSlab. It returns
@@ -61,6 +78,7 @@ func (c *Snapshot) saveWhole(ref chunkRef, ch *chunk, certain bool) error {
 	}
 	s.held, ch.whole = rest, s
 	ch.saved.add(0, r.unitCount(ref.index))
+	c.pool.budget.spiller.offer(c, ref)
 	return nil
 }
 

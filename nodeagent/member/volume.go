@@ -213,6 +213,7 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 	r.CopiedInPauseBytes += uint64(cost.CopiedBytes)
 	r.TakenBytes += uint64(cost.TakenBytes)
 	r.PeakBufferBytes += uint64(cost.PeakBytes)
+	r.SpilledBytes += uint64(cost.SpilledBytes)
 	return v.instant.Close()
 }
 

@@ -67,6 +67,13 @@ func (r *Repository) failed(err error) (news bool) {
 	return news
 }
 
+// MayBeEncrypted returns false only if the repository is open, and is not encrypted.
+func (r *Repository) MayBeEncrypted() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.open == nil || r.open.KeyID() != ""
+}
+
 // Problem returns why the repository cannot be used, or "" if it is open and was there at the last look.
 func (r *Repository) Problem() string {
 	r.mu.Lock()

@@ -6458,8 +6458,9 @@ type GuestReport struct {
 	// lost_us estimates the time that the checkpoint has taken from each of the guest's processors: the pause, waiting
 	// for write faults, and waiting for processors of the node. 0: not estimated.
 	LostUs        uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
-	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"` // part of lost_us: waiting for write faults
-	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`      // part of taken_bytes: memory that was stored before the cut
+	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`  // part of lost_us: waiting for write faults
+	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`       // part of taken_bytes: memory that was stored before the cut
+	SpilledBytes  uint64 `protobuf:"varint,53,opt,name=spilled_bytes,json=spilledBytes,proto3" json:"spilled_bytes,omitempty"` // live: old contents of overwritten pages that went to the node's disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6798,6 +6799,13 @@ func (x *GuestReport) GetFaultWaitUs() uint64 {
 func (x *GuestReport) GetAheadBytes() uint64 {
 	if x != nil {
 		return x.AheadBytes
+	}
+	return 0
+}
+
+func (x *GuestReport) GetSpilledBytes() uint64 {
+	if x != nil {
+		return x.SpilledBytes
 	}
 	return 0
 }
@@ -13432,7 +13440,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06origin\x18) \x01(\tR\x06origin\x12\x14\n" +
 	"\x05final\x18* \x01(\bR\x05final\x12\x1b\n" +
 	"\tnot_final\x18+ \x01(\tR\bnotFinal\x12\x18\n" +
-	"\astopped\x18, \x01(\bR\astopped\"\xcc\v\n" +
+	"\astopped\x18, \x01(\bR\astopped\"\xf1\v\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -13486,7 +13494,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\alost_us\x182 \x01(\x04R\x06lostUs\x12\"\n" +
 	"\rfault_wait_us\x183 \x01(\x04R\vfaultWaitUs\x12\x1f\n" +
 	"\vahead_bytes\x184 \x01(\x04R\n" +
-	"aheadBytes\"\xa5\x01\n" +
+	"aheadBytes\x12#\n" +
+	"\rspilled_bytes\x185 \x01(\x04R\fspilledBytes\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +

@@ -18,7 +18,7 @@ const hugePage = 2 << 20
 func (u *FD) ProtectAnonymous(r Range) error {
 	for addr := r.Addr; addr < r.End(); {
 		end := min(r.End(), (addr/hugePage+1)*hugePage)
-		if err := u.protectTable(Range{addr, end - addr}); err != nil {
+		if _, err := u.protectTable(Range{addr, end - addr}, false); err != nil {
 			return err
 		}
 		addr = end
@@ -26,25 +26,34 @@ func (u *FD) ProtectAnonymous(r Range) error {
 	return nil
 }
 
-// protectTable protects a range of anonymous memory that lies within one page table.
-func (u *FD) protectTable(r Range) error {
+// ProtectHuge is ProtectAnonymous for a range within one transparent huge page. If that does not exist yet, the
+// process still gets a huge page at its first write, where the kernel can do that. Otherwise split is true.
+func (u *FD) ProtectHuge(r Range) (split bool, _ error) {
+	return u.protectTable(r, r.Len == hugePage && zerosBecomeHuge())
+}
+
+// protectTable protects a range of anonymous memory that lies within one page table. With keepWhole, it leaves a huge
+// page of zeros as it is.
+func (u *FD) protectTable(r Range, keepWhole bool) (split bool, _ error) {
 	if err := u.Protect(r); err != nil {
-		return err
+		return false, err
 	}
 	var holes []unix.RemoteIovec
 	err := u.Exposed(r, func(addr uint64) { holes = append(holes, unix.RemoteIovec{Base: uintptr(addr), Len: 1}) })
 	if err != nil || len(holes) == 0 {
-		return err
+		return false, err
 	}
 	if err := u.do("populate", r, func(int, Range) error { return touch(u.pid, holes) }); err != nil {
-		return err
+		return false, err
 	}
 	// The kernel may have mapped a huge page of zeros. Before Linux 6.3, that loses its protection when it
 	// is split (commit 42b2af2c9b7e). Protecting a part of it splits it at once.
-	if err := u.Protect(Range{r.Addr, smallPage}); err != nil {
-		return err
+	if split = !keepWhole || len(holes) < hugePage/smallPage; split {
+		if err := u.Protect(Range{r.Addr, smallPage}); err != nil {
+			return false, err
+		}
 	}
-	return u.Protect(r)
+	return split, u.Protect(r)
 }
 
 // touch reads single bytes of a process, at most as many as a page table has entries.

@@ -152,3 +152,20 @@ func read(file int, messages []message) (int, error) {
 	n, err := unix.Read(file, b)
 	return max(n, 0) / int(unsafe.Sizeof(messages[0])), err
 }
+
+// advise gives the kernel advice on a range of the process with a pidfd, or of this process if that is negative.
+//
+// Why unsafe: package unix lacks process_madvise. Why safe: a Range has the layout of an iovec, and outlives the call.
+func advise(pidfd int, r Range, advice int) error {
+	var errno unix.Errno
+	if pidfd < 0 {
+		_, _, errno = unix.Syscall(unix.SYS_MADVISE, uintptr(r.Addr), uintptr(r.Len), uintptr(advice))
+	} else {
+		_, _, errno = unix.Syscall6(unix.SYS_PROCESS_MADVISE, uintptr(pidfd), uintptr(unsafe.Pointer(&r)), 1,
+			uintptr(advice), 0, 0)
+	}
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}

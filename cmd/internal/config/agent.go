@@ -47,6 +47,10 @@ type Agent struct {
 	ScratchMiB  int64         `yaml:"scratch_mib" scope:"site"`
 	LazyMiBPerS int64         `yaml:"lazy_mib_per_s" scope:"site"`
 
+	SpillDir Path  `yaml:"spill_dir" scope:"site"`
+	SpillMiB int64 `yaml:"spill_mib" scope:"site"`
+	NoSpill  bool  `yaml:"no_spill" scope:"site"`
+
 	FabricPlaintext bool `yaml:"fabric_plaintext" scope:"site"`
 	NoPacing        bool `yaml:"no_pacing" scope:"site"`
 	NoReferences    bool `yaml:"no_references" scope:"site"`

@@ -44,6 +44,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		MemoryBytes: f.MemoryMiB << 20, AgentBytes: f.AgentMiB << 20, CaptureBytes: f.CaptureMiB << 20,
 		QEMU:         string(f.QEMU),
 		ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
+		SpillDir: string(f.SpillDir), SpillBytes: f.SpillMiB << 20, NoSpill: f.NoSpill,
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
 		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext,
 		Tier: tier.Settings{Dir: string(f.Tier.Dir), Bytes: f.Tier.SizeMiB << 20, Group: f.Tier.FailureGroup},

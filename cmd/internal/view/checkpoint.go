@@ -89,20 +89,21 @@ type GuestPart struct {
 	Mode               string `json:"mode"`        // live or stop
 	ModeReason         string `json:"mode_reason"` // why mode auto did not capture the guest live
 	Phases             Phases `json:"phases_us"`
-	EarlyUS            uint64 `json:"early_us"`              // before the silent time: frames from guests that were cut earlier had to wait
-	WaitUS             uint64 `json:"wait_us"`               // part of the silent time: waiting for other guests of the node, and time that belongs to no phase
-	ArmUS              uint64 `json:"arm_us"`                // write-protecting memory, before the pause
-	WriteFaults        uint64 `json:"write_faults"`          // writes of the guest to memory that was not stored yet
-	LongestWaitUS      uint64 `json:"longest_wait_us"`       // longest delay of such a write
-	CopiedInPauseBytes uint64 `json:"copied_in_pause_bytes"` // memory that the guest wrote just before the pause
-	PeakBufferBytes    uint64 `json:"peak_buffer_bytes"`     // most memory used for pages saved before the guest overwrote them
-	TakenBytes         uint64 `json:"taken_bytes"`           // memory that was read
-	DiskBytes          uint64 `json:"disk_bytes"`            // part of raw_bytes: disk data that is not in the base images
-	DiskReadBytes      uint64 `json:"disk_read_bytes"`       // disk data that was read
-	DisksReason        string `json:"disks_reason"`          // why disks were copied during the pause
-	DisksFullReason    string `json:"disks_full_reason"`     // which disks were read whole, and why
-	MemoryBytes        uint64 `json:"memory_bytes"`          // raw_bytes without disk_bytes
-	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`  // memory that was read and equals blocks of disks or base images
+	EarlyUS            uint64 `json:"early_us"`                // before the silent time: frames from guests that were cut earlier had to wait
+	WaitUS             uint64 `json:"wait_us"`                 // part of the silent time: waiting for other guests of the node, and time that belongs to no phase
+	ArmUS              uint64 `json:"arm_us"`                  // write-protecting memory, before the pause
+	WriteFaults        uint64 `json:"write_faults"`            // writes of the guest to memory that was not stored yet
+	LongestWaitUS      uint64 `json:"longest_wait_us"`         // longest delay of such a write
+	CopiedInPauseBytes uint64 `json:"copied_in_pause_bytes"`   // memory that the guest wrote just before the pause
+	PeakBufferBytes    uint64 `json:"peak_buffer_bytes"`       // most memory used for pages saved before the guest overwrote them
+	SpilledBytes       uint64 `json:"spilled_bytes,omitempty"` // such pages that went to the node's disk
+	TakenBytes         uint64 `json:"taken_bytes"`             // memory that was read
+	DiskBytes          uint64 `json:"disk_bytes"`              // part of raw_bytes: disk data that is not in the base images
+	DiskReadBytes      uint64 `json:"disk_read_bytes"`         // disk data that was read
+	DisksReason        string `json:"disks_reason"`            // why disks were copied during the pause
+	DisksFullReason    string `json:"disks_full_reason"`       // which disks were read whole, and why
+	MemoryBytes        uint64 `json:"memory_bytes"`            // raw_bytes without disk_bytes
+	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`    // memory that was read and equals blocks of disks or base images
 
 	LostMS      float64 `json:"lost_ms,omitempty"`       // estimated time that each of its processors has lost
 	FaultWaitMS float64 `json:"fault_wait_ms,omitempty"` // part of lost_ms: waiting for write faults
@@ -186,6 +187,7 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		},
 		EarlyUS: m.GetEarlyUs(), WaitUS: m.GetWaitUs(),
 		ArmUS: m.GetArmUs(), WriteFaults: m.GetWriteFaults(), LongestWaitUS: m.GetLongestWaitUs(),
+		SpilledBytes:       m.GetSpilledBytes(),
 		CopiedInPauseBytes: m.GetCopiedInPauseBytes(), PeakBufferBytes: m.GetPeakBufferBytes(), TakenBytes: m.GetTakenBytes(),
 		DiskBytes: m.GetDiskBytes(), DiskReadBytes: m.GetDiskReadBytes(), DisksReason: m.GetDisksReason(),
 		DisksFullReason: m.GetDisksFullReason(), Disks: ofDiskReports(m.GetDisks()),

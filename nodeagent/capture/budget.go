@@ -1,0 +1,100 @@
+package capture
+
+import (
+	"errors"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrOverBudget means that a copy does not fit into the Budget.
+var ErrOverBudget = errors.New("memory budget of captures is used up")
+
+// Budget bounds the memory that all captures of a node take together, in bytes.
+//
+// It keeps the slabs that are not in use, because the first write to a new page costs several times as much as
+// copying the page. Between rounds, the kernel may take their pages whenever it needs memory.
+//
+// Concurrency: safe for use by several goroutines.
+type Budget struct {
+	size    int64    // immutable
+	spiller *spiller // nil: nothing is spilled; see SpillTo
+
+	mu      sync.Mutex
+	free    int64    // guarded by mu
+	idle    [][]byte // slabs that count as free; guarded by mu
+	offered int      // so many of the first ones are offered to the kernel; guarded by mu
+}
+
+// NewBudget returns a budget of n bytes.
+func NewBudget(n int64) *Budget { return &Budget{size: n, free: n} }
+
+// spared returns the part of the budget that is not spent on guesses, but left for pages that guests do write to.
+func (b *Budget) spared() int64 { return b.size / 4 }
+
+// Free returns how much memory is left, in bytes.
+func (b *Budget) Free() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.free
+}
+
+// take takes n bytes for memory that the caller maps.
+func (b *Budget) take(n int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if n > b.free {
+		return false
+	}
+	for b.free -= n; int64(len(b.idle))*slabBytes > b.free; {
+		unmapSlab(b.popIdle())
+	}
+	return true
+}
+
+func (b *Budget) give(n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.free += n
+}
+
+// takeSlab returns slabBytes with any content if at least floor bytes are left afterwards, and otherwise nil.
+func (b *Budget) takeSlab(floor int64) (bytes []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case slabBytes > b.free-floor:
+	case len(b.idle) > 0:
+		bytes = b.popIdle()
+	default:
+		bytes = mapSlab()
+	}
+	b.free -= int64(len(bytes))
+	return bytes
+}
+
+// popIdle removes the slab that was used last. The caller holds mu.
+func (b *Budget) popIdle() []byte {
+	last := len(b.idle) - 1
+	bytes := b.idle[last]
+	b.idle, b.offered = b.idle[:last], min(b.offered, last)
+	return bytes
+}
+
+func (b *Budget) giveSlab(bytes []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.idle, b.free = append(b.idle, bytes), b.free+slabBytes
+}
+
+// offerIdle lets the kernel take the pages of idle slabs, until they are written to again (MADV_FREE in madvise(2)).
+func (b *Budget) offerIdle() {
+	for more := true; more; {
+		b.mu.Lock()
+		if more = b.offered < len(b.idle); more {
+			_ = unix.Madvise(b.idle[b.offered], unix.MADV_FREE) // otherwise they stay, within the budget
+			b.offered++
+		}
+		b.mu.Unlock()
+	}
+}

@@ -1,0 +1,61 @@
+package capture
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fermata/vmm/uffd"
+)
+
+// KVM maps a guest's memory in pages no larger than the host's, and every change of the protection drops those
+// mappings. On small pages, the guest then has 512 nested faults for each chunk that it uses, and on a huge page one.
+// A transparent huge page of anonymous memory stays whole as long as it is protected and opened only as a whole. One of
+// shared memory is split by the first protection, and on hugetlbfs a unit is a huge page anyway.
+
+// mendTime bounds how long an Arm joins huge pages. Each costs a copy.
+const mendTime = time.Second
+
+// readFrom prepares a region of anonymous memory in which no page is missing.
+func (r *region) readFrom(pid int) error {
+	huge, err := uffd.HugeBytes(pid, uffd.Range{Addr: r.addr, Len: uint64(r.size)})
+	r.pid, r.huge = pid, huge > 0 && r.addr%chunkBytes == 0
+	return err
+}
+
+// keepsHuge reports whether the chunks of a region are opened only as a whole. Frequent cuts cannot afford that.
+func (t *Tracker) keepsHuge(r *region) bool { return r.huge && !t.fine.Load() }
+
+// notePartial notes that the protection of n units of a locked chunk is about to change.
+func (ref chunkRef) notePartial(n int) {
+	if ref.region.huge && n < maxUnits {
+		ref.chunk().split = true
+	}
+}
+
+func (t *Tracker) protectHuge(ch *chunk, units uffd.Range) error {
+	split, err := t.fd.ProtectHuge(units)
+	ch.split = ch.split || split
+	return err
+}
+
+// mendHugePages joins the huge pages that the Tracker has split, and that the guest has opened since. The kernel does
+// that by itself only while none of their parts is protected, which is seldom long enough.
+func (t *Tracker) mendHugePages(ctx context.Context) {
+	if t.final || !slices.ContainsFunc(t.regions, t.keepsHuge) {
+		return
+	}
+	deadline := time.Now().Add(mendTime)
+	for _, ref := range t.openChunks() {
+		if ctx.Err() != nil || time.Now().After(deadline) {
+			return
+		}
+		ch := ref.chunk()
+		ch.mu.Lock()
+		// It fails if the guest has not used all of the chunk yet, or the host has no huge page.
+		if ch.split && ch.open.count() == maxUnits && t.fd.Collapse(ref.region.units(ref.index, 0, maxUnits)) == nil {
+			ch.split = false
+		}
+		ch.mu.Unlock()
+	}
+}
