@@ -11,7 +11,10 @@ import (
 
 // SpillObstacle returns why the agent cannot move old contents of memory to a disk of the node, or nil. It does not
 // look at NoSpill.
-func (c Config) SpillObstacle() error { return spill.Check(c.spillDir()) }
+func (c Config) SpillObstacle() error {
+	_, err := spill.Check(c.spillDir())
+	return err
+}
 
 func (c Config) spillDir() string { return cmp.Or(c.SpillDir, c.StateDir) }
 
@@ -21,7 +24,8 @@ func (a *Agent) newBudget(scratch *capture.Scratch) *capture.Budget {
 	if a.cfg.NoSpill {
 		return budget
 	}
-	if err := a.cfg.SpillObstacle(); err != nil {
+	device, err := spill.Check(dir)
+	if err != nil {
 		say := a.log.Info // the node may have no disk
 		if a.cfg.SpillDir != "" {
 			say = a.log.Warn
@@ -30,8 +34,8 @@ func (a *Agent) newBudget(scratch *capture.Scratch) *capture.Budget {
 			"set spill_dir to a local disk", "reason", err)
 		return budget
 	}
-	var own, state unix.Stat_t
-	if unix.Stat(dir, &own) == nil && unix.Stat(a.cfg.StateDir, &state) == nil && own.Dev != state.Dev {
+	var state unix.Stat_t
+	if unix.Stat(a.cfg.StateDir, &state) == nil && state.Dev != device {
 		scratch = capture.NewScratch(dir, 0)
 	}
 	budget.SpillTo(spill.New(spill.Config{

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/internal/spill"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
 	"fermata/vmm/uffd"
@@ -75,4 +76,22 @@ func TestTracker_NoticesTheFirstWriteToAHoleAmongHugePages(t *testing.T) {
 	m.SetFine(true)
 	check(t, m.checkpoint(func() { m.fill(2*maxUnits+5, 1, 3) }, func() { m.fill(2*maxUnits+300, 1, 4) }))
 	m.mustCheckpoint()
+}
+
+func TestSnapshot_TakesNoHoleAmongHugePages(t *testing.T) {
+	mustrun.Need(t, mustrun.Root) // others see no page frames
+	m := hugeMemory(t, 1)
+	if m.mustCheckpoint(); m.stats().TakenBytes != chunkBytes {
+		t.Errorf("the cut has taken %d bytes, want the one chunk that exists", m.stats().TakenBytes)
+	}
+}
+
+// QEMU may write to several chunks before it reports that its guest runs again, and no sweep begins before that.
+func TestSnapshot_SplitsHugePagesRatherThanSpendItsLastSlab(t *testing.T) {
+	m, hang := hugeMemory(t, ownBytes/chunkBytes), make(chan struct{})
+	defer close(hang)
+	m.budget = newSpilling(t, 1, func(c *spill.Config) {
+		c.Room = func() (int64, error) { <-hang; return 0, nil }
+	}).Budget
+	check(t, m.checkpoint(nothing, func() { m.scatter(2) }))
 }

@@ -132,6 +132,13 @@ func (p *pool) takeSlab(certain bool) *slab {
 	return s
 }
 
+// isOnLastSlab reports whether the pool has no slots, and memory for them only in one spare slab; see warm.
+func (p *pool) isOnLastSlab() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.spare) == 1 && p.free == noSlot && p.budget.Free() < slabBytes
+}
+
 // putSlab frees a slab.
 func (p *pool) putSlab(s *slab) {
 	p.mu.Lock()

@@ -31,7 +31,8 @@ func (c *Snapshot) saveStep(ref chunkRef, ch *chunk, unit int) (first, n int, er
 	spills := c.pool.budget.spiller.ready()
 	if s.whole {
 		ch.costly = c.number
-		if err := c.saveWhole(ref, ch, s.certain || spills); err != nil && !errors.Is(err, ErrOverBudget) {
+		generous := s.certain || spills && !c.pool.isOnLastSlab()
+		if err := c.saveWhole(ref, ch, generous); err != nil && !errors.Is(err, ErrOverBudget) {
 			return 0, 0, err
 		}
 	}

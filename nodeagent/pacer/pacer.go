@@ -4,7 +4,6 @@ package pacer
 
 import (
 	"math"
-	"runtime"
 	"sync"
 	"time"
 )
@@ -15,8 +14,8 @@ import (
 //
 // Concurrency: safe for use by several goroutines.
 type Pacer struct {
-	off        bool // see Off; immutable
-	processors int  // immutable
+	off    bool // see Off; immutable
+	online int  // processors of the node, also those that the agent may not use; immutable
 
 	measure func() (load, bool) // runDelay.measure, except in tests; guarded by mu
 
@@ -68,14 +67,14 @@ const (
 
 // New returns a Pacer for the guests whose process IDs processes returns.
 func New(processes func() []int) *Pacer {
-	return newPacer(runtime.NumCPU(), (&runDelay{processes: processes}).measure)
+	return newPacer(onlineProcessors(), (&runDelay{processes: processes}).measure)
 }
 
 // Off returns a Pacer that runs all work at once and with the usual priority.
 func Off() *Pacer { return &Pacer{off: true} }
 
 func newPacer(processors int, measure func() (load, bool)) *Pacer {
-	return &Pacer{processors: processors, measure: measure, turn: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
+	return &Pacer{online: processors, measure: measure, turn: make(chan struct{}, 1), freed: make(chan struct{}, 1)}
 }
 
 // Do runs a piece of work in the background (see Background) and returns its error. If guests lack
@@ -99,9 +98,8 @@ func (p *Pacer) Do(hurry func() bool, work func() error) error {
 
 // enter waits for a place, and reports whether the piece has to rest afterwards.
 func (p *Pacer) enter(hurry func() bool) (rests bool) {
-	urgent := hurry()
+	urgent := !p.awaitTurn(hurry)
 	if !urgent {
-		p.turn <- struct{}{}
 		defer func() { <-p.turn }()
 	}
 	for ; ; urgent = hurry() {
@@ -115,15 +113,27 @@ func (p *Pacer) enter(hurry func() bool) (rests bool) {
 	}
 }
 
+// awaitTurn returns false if hurry is true first. Only the piece whose turn it is has to look often.
+func (p *Pacer) awaitTurn(hurry func() bool) bool {
+	for !hurry() {
+		select {
+		case p.turn <- struct{}{}:
+			return true
+		case <-time.After(lookEvery):
+		}
+	}
+	return false
+}
+
 func (p *Pacer) tryEnter(urgent bool) (entered, rests bool) {
 	short := p.isShort()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	idle := p.processors - int(math.Ceil(p.load.wanted-slightUse))
+	idle := p.online - int(math.Ceil(p.load.wanted-slightUse))
 	if short { // other programs may have the processors that guests do not use
-		idle = min(idle, p.processors-p.load.others)
+		idle = min(idle, p.online-p.load.others)
 	}
-	if entered = urgent || p.running < max(idle, (p.processors+leastShare-1)/leastShare); entered {
+	if entered = urgent || p.running < max(idle, (p.online+leastShare-1)/leastShare); entered {
 		p.running++
 	}
 	return entered, short && idle <= 0

@@ -40,7 +40,7 @@ func (s *scarcity) work(t *testing.T, d time.Duration, hurry func() bool) float6
 	var pieces atomic.Int64
 	var workers sync.WaitGroup
 	begun := time.Now()
-	for range s.processors {
+	for range s.online {
 		workers.Go(func() {
 			for time.Since(begun) < d {
 				if err := s.Do(hurry, func() error { time.Sleep(time.Millisecond); pieces.Add(1); return nil }); err != nil {
@@ -100,16 +100,21 @@ func TestPacer_StopsRestingWhenGuestsHaveProcessorsAgain(t *testing.T) {
 }
 
 func TestPacer_LetsNoHangingPieceHoldUpOthers(t *testing.T) {
-	for hurryAfter, want := range map[time.Duration]time.Duration{time.Hour: longestPiece, lookEvery: lookEvery} {
+	for _, tc := range []struct {
+		before           int // pieces that hang
+		hurryAfter, want time.Duration
+	}{{1, time.Hour, longestPiece}, {1, lookEvery, lookEvery}, {4, lookEvery, lookEvery}} {
 		synctest.Test(t, func(t *testing.T) {
 			s, hangs := full(0.1), make(chan error)
 			defer close(hangs)
-			go func() { _ = s.Beside(func() error { return <-hangs }) }()
+			for range tc.before {
+				go func() { _ = s.Beside(func() error { return <-hangs }) }()
+			}
 			synctest.Wait()
 			begun := time.Now()
-			err := s.Do(func() bool { return time.Since(begun) >= hurryAfter }, func() error { return nil })
-			if waited := time.Since(begun); err != nil || waited < want || waited > want+restSlice {
-				t.Errorf("%v after %s, want the piece to run after %s", err, waited, want)
+			err := s.Do(func() bool { return time.Since(begun) >= tc.hurryAfter }, func() error { return nil })
+			if waited := time.Since(begun); err != nil || waited < tc.want || waited > tc.want+restSlice {
+				t.Errorf("%v after %s, want the piece to run after %s", err, waited, tc.want)
 			}
 		})
 	}

@@ -1,8 +1,10 @@
 package pacer
 
 import (
+	"bytes"
 	"fmt"
 	"os"
+	"runtime"
 	"time"
 )
 
@@ -57,6 +59,12 @@ func (d *runDelay) measure() (l load, ok bool) {
 	l.others = runnable() - 1
 	d.at, d.threads, d.cost = begun, now, time.Since(begun)
 	return l, true
+}
+
+// onlineProcessors counts the lines cpu0, cpu1 and so on of proc_stat(5).
+func onlineProcessors() int {
+	b, _ := os.ReadFile("/proc/stat")
+	return max(bytes.Count(b, []byte("\ncpu")), runtime.NumCPU())
 }
 
 // runnable returns the number of threads that run or are ready to (proc_loadavg(5)), or 0 if that is unknown.

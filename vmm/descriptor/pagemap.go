@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -100,14 +99,14 @@ func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
 	defer func() { err = errors.Join(err, pagemap.Close()) }()
 	var table PageTable
 	var run extent.Extent
-	zeros := zeroFrame()
+	zeros := findZeros()
 	for off := int64(0); off < size; off += PageTableBytes {
 		if err := table.Read(int(pagemap.Fd()), uint64(base+off), uint64(base+size)); err != nil {
 			return extent.Set{}, fmt.Errorf("find data of %s: %w", mem.Name(), err)
 		}
 		for i := range table.Len() {
 			e := table.At(i)
-			if e.Vacant(false) || e&entryPresent != 0 && zeros != 0 && e&entryFrame == zeros {
+			if e.Vacant(false) || zeros.contain(e) {
 				continue
 			}
 			if at := off + int64(i)*pageBytes; at != run.End() {
@@ -120,24 +119,3 @@ func anonymousData(mem *os.File, base, size int64) (set extent.Set, err error) {
 	set.Add(run)
 	return set.Union(below), nil
 }
-
-// zeroFrame returns the page frame that the kernel maps when a process reads anonymous memory that it has
-// never written to (do_anonymous_page in mm/memory.c), or 0 if we cannot find out. x86 has only one.
-var zeroFrame = sync.OnceValue(func() PageEntry {
-	page, err := unix.MmapPtr(-1, 0, nil, pageBytes, unix.PROT_READ, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = unix.MunmapPtr(page, pageBytes) }() // fails only for invalid arguments
-	pagemap, err := os.Open("/proc/self/pagemap")
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = pagemap.Close() }() // we have only read from it
-	var table PageTable
-	addr := uint64(uintptr(page))
-	if table.Read(int(pagemap.Fd()), addr, addr+pageBytes) != nil || table.At(0)&entryPresent == 0 {
-		return 0
-	}
-	return table.At(0) & entryFrame
-})

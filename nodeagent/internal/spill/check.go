@@ -1,9 +1,11 @@
 package spill
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,20 +19,43 @@ var diskSystems = []int64{
 	unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.F2FS_SUPER_MAGIC, zfsMagic,
 }
 
-// Check returns why a directory is no place for a Disk, or nil.
-func Check(dir string) error {
+// checkBudget is how long Check waits for the file system.
+const checkBudget = 3 * time.Second
+
+// Check returns why a directory is no place for a Disk, or nil and the number of its device.
+func Check(dir string) (device uint64, _ error) { return checkWith(dir, check) }
+
+func checkWith(dir string, check func(string) (uint64, error)) (device uint64, _ error) {
+	var found uint64
+	answer := make(chan error, 1)
+	go func() {
+		var err error
+		found, err = check(dir)
+		answer <- err
+	}()
+	select {
+	case err := <-answer:
+		return found, err
+	case <-time.After(checkBudget):
+		return 0, fmt.Errorf("%s has not answered within %s", dir, checkBudget)
+	}
+}
+
+func check(dir string) (device uint64, _ error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return &os.PathError{Op: "statfs", Path: dir, Err: err}
+		return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
 	if !slices.Contains(diskSystems, fs.Type) {
-		return fmt.Errorf("%s is not on a local disk with ext4, XFS, Btrfs, F2FS or ZFS", dir)
+		return 0, fmt.Errorf("%s is not on a local disk with ext4, XFS, Btrfs, F2FS or ZFS", dir)
 	}
 	f, err := create(dir)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	return f.Close()
+	var st unix.Stat_t
+	err = unix.Fstat(int(f.Fd()), &st)
+	return st.Dev, errors.Join(err, f.Close())
 }
 
 // create makes a file that can never get a name, and that takes no page cache.

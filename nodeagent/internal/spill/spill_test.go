@@ -141,10 +141,21 @@ func TestPiece_AbandonsAReadThatHangs(t *testing.T) {
 }
 
 func TestCheck_AcceptsOnlyADisk(t *testing.T) {
-	must(t, Check(machinetest.DiskDir(t)))
+	_, err := Check(machinetest.DiskDir(t))
+	must(t, err)
 	for _, dir := range []string{machinetest.MemoryDir(t), "/no/such/dir"} {
-		if err := Check(dir); err == nil || !strings.Contains(err.Error(), dir) {
+		if _, err := Check(dir); err == nil || !strings.Contains(err.Error(), dir) {
 			t.Errorf("%s: %v", dir, err)
 		}
 	}
+}
+
+func TestCheck_GivesUpOnADiskThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hang := make(chan error)
+		defer close(hang)
+		if _, err := checkWith("/local", func(string) (uint64, error) { return 1, <-hang }); err == nil {
+			t.Error("the disk counts as fit")
+		}
+	})
 }
