@@ -1,7 +1,12 @@
 package member
 
 import (
+	"bytes"
 	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
 	"time"
 
 	"fermata/nodeagent/capture"
@@ -50,28 +55,48 @@ func (s *session) trackers() (all []pages.Tracker) {
 	return all
 }
 
-// usage is how long the threads of a guest have run, and how long they have waited for a processor.
-type usage struct{ ran, waited time.Duration }
+// usage is how long the threads of a guest have run, how long they have waited for a processor, and for how much of
+// their run they were in the host's kernel.
+type usage struct{ ran, waited, system time.Duration }
 
 // usageOf returns zero in a lean round, for which the reading would cost too much.
 func (s *session) usageOf(g *guestCut) (u usage) {
 	if !s.pages.Lean {
 		u.ran, u.waited = scheduled(g.Machine.PID())
+		u.system = systemTime(g.Machine.PID())
 	}
 	return u
+}
+
+// tick is the unit of the times in /proc/PID/stat on x86-64.
+const tick = 10 * time.Millisecond
+
+// systemTime returns field 15 of proc_pid_stat(5), or 0.
+func systemTime(pid int) time.Duration {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // the process may have ended
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	if len(fields) < 13 {
+		return 0
+	}
+	ticks, _ := strconv.ParseInt(fields[12], 10, 64)
+	return time.Duration(ticks) * tick
 }
 
 func (u usage) since(before usage) usage {
 	if u.ran < before.ran || u.waited < before.waited { // threads have ended
 		return usage{}
 	}
-	return usage{u.ran - before.ran, u.waited - before.waited}
+	return usage{u.ran - before.ran, u.waited - before.waited, u.system - before.system}
 }
 
-// beyond returns how much longer the threads have waited than they do for the same work in calm times.
+// beyond returns how much longer the threads have waited, and have been in the kernel, than for the same work in calm
+// times. The kernel's time is mostly for pages that fault again after each change of their protection, of which the
+// tracker sees only the first. It is sampled, so a few ticks mean nothing.
 func (u usage) beyond(calm usage) time.Duration {
-	usual := float64(u.ran) * float64(calm.waited) / float64(max(calm.ran, 1))
-	return max(u.waited-time.Duration(usual), 0)
+	share := func(part, of time.Duration) float64 { return float64(part) / float64(max(of, 1)) }
+	waited := u.waited - time.Duration(float64(u.ran)*share(calm.waited, calm.ran))
+	system := u.system - time.Duration(float64(u.ran)*share(calm.system, calm.ran)) - 2*tick
+	return max(waited, 0) + max(system, 0)
 }
 
 // estimateLoss enters in a guest's report how much work it has lost since the round began. Write faults count

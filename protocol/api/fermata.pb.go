@@ -6456,7 +6456,7 @@ type GuestReport struct {
 	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"`             // a failure of its hooks that did not abort the checkpoint
 	BuiltOnRestore    bool          `protobuf:"varint,41,opt,name=built_on_restore,json=builtOnRestore,proto3" json:"built_on_restore,omitempty"` // only the memory that was written since the guest's restore was read
 	// lost_us estimates the time that the checkpoint has taken from each of the guest's processors: the pause, waiting
-	// for write faults, and waiting for processors of the node. 0: not estimated.
+	// for write faults and for processors of the node, and faults in the node's kernel. 0: not estimated.
 	LostUs        uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
 	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`  // part of lost_us: waiting for write faults
 	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`       // part of taken_bytes: memory that was stored before the cut
