@@ -23,9 +23,11 @@ ca: /etc/fermata/ca.crt
 
 # memory_mib, agent_mib and a tier in memory must fit into the machine together; see docs/memory.md.
 memory_mib: 65536 # for all guests, and the files that branches share; default: 80 % of what the tier leaves
-# The kind of memory that guests get: shared (files in memory_dir) or anonymous. Default: auto, which is
-# shared unless the kernel can capture only anonymous memory live, as on RHEL 9.
-# guest_memory: anonymous
+# The kind of memory that guests get: shared (files in memory_dir) or anonymous; docs/memory.md compares them.
+# Default: auto, which is shared unless the kernel can capture only anonymous memory live, as on RHEL 9.
+# huge, which fermata init writes, is anonymous on a node with KVM and transparent huge pages, unless memory_dir
+# is on hugetlbfs. Otherwise it is auto.
+# guest_memory: huge
 # Memory for the agent and its data plane. They use it for copies of guest memory, for held
 # and recorded frames, and for the index of data that the repository already has. If it is
 # used up, checkpoints may take longer or store more, but nothing is lost. Default: three quarters of the rest.

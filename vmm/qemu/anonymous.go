@@ -1,11 +1,12 @@
 package qemu
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
-
-	"golang.org/x/sys/unix"
 
 	"fermata/vmm"
 	"fermata/vmm/qemu/probe"
@@ -24,30 +25,44 @@ const (
 	MemoryShared MemoryKind = "shared"
 	// MemoryAnonymous is private memory of the QEMU process; see Config.AnonymousRAM.
 	MemoryAnonymous MemoryKind = "anonymous"
+	// MemoryHuge is anonymous memory on a host with KVM and transparent huge pages, which a tmpfs loses in the first
+	// live checkpoint. Elsewhere, and with a memory directory on hugetlbfs, it is MemoryAuto.
+	MemoryHuge MemoryKind = "huge"
 )
 
 // Validate returns an error if k is no kind of memory.
 func (k MemoryKind) Validate() error {
-	if !slices.Contains([]MemoryKind{"", MemoryAuto, MemoryShared, MemoryAnonymous}, k) {
-		return fmt.Errorf("%q is not %s, %s or %s", k, MemoryAuto, MemoryShared, MemoryAnonymous)
+	if !slices.Contains([]MemoryKind{"", MemoryAuto, MemoryShared, MemoryAnonymous, MemoryHuge}, k) {
+		return fmt.Errorf("%q is not %s, %s, %s or %s", k, MemoryAuto, MemoryHuge, MemoryShared, MemoryAnonymous)
 	}
 	return nil
 }
 
 // Anonymous reports whether k means anonymous memory on this host, with this QEMU and this Config.MemoryDir.
 func (k MemoryKind) Anonymous(info probe.Info, memoryDir string) bool {
-	return k.anonymous(info, memoryDir, uffd.ProbeShared, uffd.ProbeAnonymous)
+	return k.anonymous(info, memoryDir, uffd.ProbeShared, uffd.ProbeAnonymous, func() bool {
+		accel, _ := ProbeAccel()
+		return accel == KVM && AnonymousIsHuge()
+	})
 }
 
-func (k MemoryKind) anonymous(info probe.Info, memoryDir string, probeShared, probeAnonymous func() error) bool {
+// AnonymousIsHuge reports whether QEMU's anonymous memory gets transparent huge pages, for which it asks
+// (Documentation/admin-guide/mm/transhuge.rst).
+func AnonymousIsHuge() bool {
+	modes, err := os.ReadFile("/sys/kernel/mm/transparent_hugepage/enabled")
+	return err == nil && !bytes.Contains(modes, []byte("[never]"))
+}
+
+func (k MemoryKind) anonymous(
+	info probe.Info, memoryDir string, probeShared, probeAnonymous func() error, hugePays func() bool,
+) bool {
 	if k == MemoryShared || k == MemoryAnonymous {
 		return k == MemoryAnonymous
 	}
-	var fs unix.Statfs_t
-	if unix.Statfs(memoryDir, &fs) == nil && fs.Type == unix.HUGETLBFS_MAGIC {
+	if HugePageBytes(memoryDir) > 0 || HugePageBytes(filepath.Dir(memoryDir)) > 0 { // it may not exist yet
 		return false // the host has set its memory aside as huge pages
 	}
-	return info.HasXenSave && probeShared() != nil && probeAnonymous() == nil
+	return info.HasXenSave && (k == MemoryHuge && hugePays() || probeShared() != nil) && probeAnonymous() == nil
 }
 
 // anonymousVersion is the version of the State of a machine with anonymous RAM, or with several RAM files. An agent

@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"fermata/vmm/qemu/probe"
@@ -21,9 +22,14 @@ func TestMemoryKind_Anonymous(t *testing.T) {
 		{"RHEL 9, a QEMU that must migrate", MemoryAuto, lacks, works, false, false},
 		{"RHEL 9, shared", MemoryShared, lacks, works, true, false},
 		{"no protection at all", MemoryAuto, lacks, lacks, true, false},
+		{"huge", MemoryHuge, works, works, true, true},
+		{"huge, under TCG", MemoryHuge, works, works, true, false},
+		{"huge, under TCG on RHEL 9", MemoryHuge, lacks, works, true, true},
+		{"huge, but it could not be captured live", MemoryHuge, works, lacks, true, false},
 		{"anonymous", MemoryAnonymous, works, works, true, true},
 	} {
-		if got := tc.kind.anonymous(probe.Info{HasXenSave: tc.xen}, t.TempDir(), tc.shared, tc.anonymous); got != tc.want {
+		info, pays := probe.Info{HasXenSave: tc.xen}, func() bool { return !strings.Contains(tc.name, "TCG") }
+		if got := tc.kind.anonymous(info, t.TempDir(), tc.shared, tc.anonymous, pays); got != tc.want {
 			t.Errorf("%s: anonymous is %t, want %t", tc.name, got, tc.want)
 		}
 	}

@@ -166,6 +166,11 @@ func (c *checks) agentDirectories(f config.Agent) {
 			problems = append(problems, fmt.Errorf("cgroup: %s is not on a cgroup2 file system", f.Cgroup))
 		}
 	}
+	if f.SpillDir != "" && !f.NoSpill {
+		if err := (nodeagent.Config{SpillDir: string(f.SpillDir)}).SpillObstacle(); err != nil {
+			problems = append(problems, warning{fmt.Errorf("spill_dir: %w", err)})
+		}
+	}
 	for _, dir := range f.AllowedPaths {
 		if _, err := os.Stat(string(dir)); err != nil {
 			problems = append(problems, warning{fmt.Errorf("allowed_paths: %w", err)})

@@ -181,6 +181,8 @@ func (m machine) checks() []check {
 		{"pidfd-getfd", false, quick(pidfdGetfd)},
 		{"shared-memory", true, quick(m.sharedMemory)},
 		{"huge-pages", false, quick(m.hugePages)},
+		{"guest-memory", false, m.guestPages},
+		{"spill", false, quick(m.spill)},
 		{"free-memory", false, quick(m.freeMemory)},
 		{"swap", false, quick(m.swap)},
 		{"unix-sockets", false, quick(m.unixSockets)},

@@ -51,7 +51,7 @@ func (m machine) hugePages() finding {
 	}
 	total, free := info["HugePages_Total"], info["HugePages_Free"]
 	if total == 0 {
-		return ok("none reserved, so guests use pages of 4 KiB")
+		return ok("none reserved")
 	}
 	return ok("%d free of %d, each %s", free, total, render.Bytes(info["Hugepagesize"]*1024))
 }
