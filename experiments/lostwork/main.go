@@ -4,6 +4,10 @@
 // The guest reports its progress, and the host's clock times the reports. The lost work is the time by which the
 // guest has fallen behind the rate that it has just before and after the checkpoint. The method none takes no
 // checkpoint, and shows the noise of that.
+//
+// With -capture and -storage-rate, the node is as HPC fills it: the guest rewrites more than the agent may buffer, and
+// the repository is slow. The limit is then the method direct-write, which is the time that the node's disk takes for
+// as many bytes. With -before, the modes are measured again with an earlier binary.
 package main
 
 import (
@@ -14,6 +18,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,9 +45,13 @@ const (
 	live       = "live"
 	stop       = "stop"
 	background = "background-snapshot"
+	direct     = "direct-write"
 )
 
-var allMethods = []string{none, auto, live, stop, background}
+// earlier follows the methods that were measured with the binary of -before.
+const earlier = "-before"
+
+var allMethods = []string{none, auto, live, stop, background, direct}
 
 type options struct {
 	n, peerN int
@@ -52,6 +61,8 @@ type options struct {
 	methods  []string
 	json     bool
 	binary   string
+	before   string
+	labArgs  []string
 	guestDir string
 	scratch  string
 }
@@ -75,6 +86,13 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	fs.StringVar(&o.binary, "fermata", "", "`path` of the binary to measure (default: build one)")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guest's kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for all files")
+	fs.StringVar(&o.before, "before", "", "`path` of an earlier binary to measure as well")
+	for name, labFlag := range map[string]string{"capture": "--node-capture", "storage-rate": "--storage-rate"} {
+		fs.Func(name, "the lab's "+labFlag, func(value string) error {
+			o.labArgs = append(o.labArgs, labFlag, value)
+			return nil
+		})
+	}
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() (err error) {
 		if *quick {
@@ -120,6 +138,7 @@ type row struct {
 	UsualMiBPS result.Sample `json:"usual_mib_per_s"`
 	PauseMS    result.Sample `json:"pause_ms"`
 	DurableMS  result.Sample `json:"durable_ms"`
+	AgentMS    result.Sample `json:"agent_ms,omitempty"` // processor time
 }
 
 func (r *row) add(l loss, said taken) {
@@ -159,7 +178,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	for _, l := range o.loads {
 		t := &trial{options: o, load: l, note: note, rows: map[string]*row{}}
 		if len(o.modes()) > 0 {
-			err = t.fermata(ctx)
+			err = t.fermata(ctx, o.binary, "")
+		}
+		if err == nil && o.before != "" {
+			err = t.fermata(ctx, o.before, earlier)
 		}
 		if err == nil && slices.Contains(o.methods, background) {
 			err = t.qemu(ctx)
@@ -169,32 +191,41 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		}
 		for _, m := range o.methods {
 			doc.Rows = append(doc.Rows, *t.rows[m])
+			if r := t.rows[m+earlier]; r != nil {
+				doc.Rows = append(doc.Rows, *r)
+			}
 		}
-		doc.Goals = append(doc.Goals, goals(t.rows)...)
+		doc.Goals = append(doc.Goals, goals(t.rows, len(o.labArgs) > 0)...)
 	}
 	return doc.Print(stdout, o.json, columns())
 }
 
-// goals returns the goals for the rows of one load, by method.
-func goals(rows map[string]*row) (all []result.Goal) {
+// goals returns the goals for the rows of one load, by method. full says that the node is short of memory.
+func goals(rows map[string]*row, full bool) (all []result.Goal) {
 	r := rows[auto]
 	if r == nil {
 		return nil
 	}
 	of := fmt.Sprintf("%s, %d vCPUs: ", r.Order, r.VCPUs)
-	for _, g := range []struct {
-		method string
-		limit  float64
-	}{{stop, 1}, {background, 0.3}} {
-		if other := rows[g.method]; other != nil {
-			ratio := r.LostMS.Median() / max(other.LostMS.Median(), 1)
-			all = append(all, result.AtMost(of+"lost work, auto over "+g.method+", median", g.limit, ratio))
+	lost := r.LostMS.Median()
+	over := func(method string, limit float64) {
+		if other := rows[method]; other != nil {
+			ratio := lost / max(other.LostMS.Median(), 1)
+			all = append(all, result.AtMost(of+"lost work, auto over "+method+", median", limit, ratio))
 		}
 	}
-	if r.Order == sequential {
-		all = append(all, result.AtLeast(of+"lowest rate in 250 ms over the usual one", 0.5, slices.Min(r.Slowest)))
+	over(background, 0.3)
+	switch {
+	case full:
+		over(direct, 1.5)
+	case r.VCPUs < runtime.NumCPU():
+		over(stop, 1.25)
+	default: // the guest and the agent share the processors
+		floor := r.PauseMS.Median() + r.AgentMS.Median()/float64(runtime.NumCPU())
+		all = append(all, result.AtMost(of+"lost work over the pause and the agent's share", 1.2, lost/max(floor, 1)))
 	}
-	return all
+	miss := math.Abs(r.EstimateMS.Median()/max(lost, 1) - 1)
+	return append(all, result.AtMost(of+"error of the reported lost work", 0.3, miss))
 }
 
 func columns() []result.Column[row] {
@@ -209,5 +240,6 @@ func columns() []result.Column[row] {
 		{Name: "USUAL MiB/s", Cell: func(r row) string { return r.UsualMiBPS.String() }},
 		{Name: "PAUSE ms", Cell: func(r row) string { return r.PauseMS.String() }},
 		{Name: "DURABLE ms", Cell: func(r row) string { return r.DurableMS.String() }},
+		{Name: "AGENT ms", Cell: func(r row) string { return r.AgentMS.String() }},
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -10,11 +11,14 @@ import (
 	"strconv"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/peer"
 	"fermata/experiments/printed"
 	"fermata/experiments/result"
+	"fermata/imageio/vfs"
 	"fermata/protocol/wait"
 )
 
@@ -72,16 +76,40 @@ func (t *trial) measure(ctx context.Context, method, console string, take func()
 	t.note("%s, %d vCPUs, %s: lost %s of %.0f MiB/s, slowest %.2f; pause %.1f ms, durable %.0f ms, estimate %.1f ms, %+v",
 		t.order, t.vcpus, method, l.lost.Round(time.Millisecond), l.usual/mib, l.slowest,
 		said.MaxPauseMS, said.DurableMS, said.MaxLostMS, said.Guests)
-	if t.rows[method] == nil {
-		t.rows[method] = &row{Order: t.order, VCPUs: t.vcpus, Method: method, LoadMiB: t.loadMiB}
-	}
-	t.rows[method].add(l, said)
+	t.row(method).add(l, said)
 	return nil
 }
 
-// fermata measures Fermata's modes in turns, with one guest.
-func (t *trial) fermata(ctx context.Context) (err error) {
-	lab, err := labrun.NewScratchOf(ctx, t.scratch, name, 1, func(l *labrun.Lab) { l.Fermata = t.binary })
+func (t *trial) row(method string) *row {
+	if t.rows[method] == nil {
+		t.rows[method] = &row{Order: t.order, VCPUs: t.vcpus, Method: method, LoadMiB: t.loadMiB}
+	}
+	return t.rows[method]
+}
+
+// writeDirectly times a direct write of as many bytes as the guest rewrites, to the disk of the lab.
+func (t *trial) writeDirectly() (err error) {
+	f, err := os.OpenFile(t.scratch, unix.O_TMPFILE|os.O_WRONLY|unix.O_DIRECT, 0o600)
+	if err != nil {
+		return fmt.Errorf("-dir must allow direct I/O: %w", err)
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	buffer := vfs.NewBuffer()[:]
+	_, _ = rand.Read(buffer) // never fails
+	begun := time.Now()
+	for off := int64(0); off < int64(t.loadMiB)*mib && err == nil; off += vfs.BufferBytes {
+		_, err = f.WriteAt(buffer, off)
+	}
+	r := t.row(direct)
+	r.LostMS = append(r.LostMS, result.Milliseconds(time.Since(begun)))
+	return err
+}
+
+// fermata measures Fermata's modes in turns, with one guest. suffix follows the names of their rows.
+func (t *trial) fermata(ctx context.Context, binary, suffix string) (err error) {
+	lab, err := labrun.NewScratchOf(ctx, t.scratch, name, 1, func(l *labrun.Lab) {
+		l.Fermata, l.Args = binary, append(l.Args, t.labArgs...)
+	})
 	if err != nil {
 		return err
 	}
@@ -98,18 +126,31 @@ func (t *trial) fermata(ctx context.Context) (err error) {
 	if err := t.awaitLoad(ctx, console); err != nil {
 		return err
 	}
+	agent, err := lab.Node("n1")
+	if err != nil {
+		return err
+	}
 	checkpoint := func(mode string) (said taken, err error) {
 		if mode == none {
 			return said, wait.For(ctx, 2*t.calm)
 		}
+		before, errBefore := labrun.CPUTime([]int{agent.PID})
 		err = lab.Command(ctx, io.Discard, &said, "checkpoint", clusterName, "--mode", mode, "-o", "json")
-		return said, err
+		after, errAfter := labrun.CPUTime([]int{agent.PID})
+		r := t.row(mode + suffix)
+		r.AgentMS = append(r.AgentMS, result.Milliseconds(after-before))
+		return said, errors.Join(err, errBefore, errAfter)
 	}
 	modes := t.modes()
 	for round := range t.n {
 		for i := range modes {
-			mode := modes[(i+round)%len(modes)]
-			if err := t.measure(ctx, mode, console, func() (taken, error) { return checkpoint(mode) }); err != nil {
+			switch mode := modes[(i+round)%len(modes)]; {
+			case mode != direct:
+				err = t.measure(ctx, mode+suffix, console, func() (taken, error) { return checkpoint(mode) })
+			case suffix == "":
+				err = t.writeDirectly()
+			}
+			if err != nil {
 				return err
 			}
 		}

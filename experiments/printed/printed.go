@@ -31,6 +31,7 @@ type GuestPart struct {
 	Node        string             `json:"node"`
 	PauseMS     float64            `json:"pause_ms"`
 	PhasesUS    map[string]float64 `json:"phases_us"`
+	TakenBytes  uint64             `json:"taken_bytes"`
 	WriteFaults uint64             `json:"write_faults"`
 	FaultWaitMS float64            `json:"fault_wait_ms"`
 }

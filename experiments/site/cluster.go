@@ -13,7 +13,10 @@ import (
 	"fermata/protocol/api"
 )
 
-const clusterName = "main"
+const (
+	clusterName = "main"
+	guestMiB    = 160
+)
 
 // work is what the guests do. It lasts longer than any run. It is light and prints little, because each exit
 // to an emulated KVM takes half a millisecond, and each character on the console takes several.
@@ -31,7 +34,7 @@ name: ` + name + `
 networks: [{name: lan}]
 placement: {policy: spread}
 defaults:
-  memory: 160MiB
+  memory: ` + fmt.Sprint(guestMiB) + `MiB
   kernel: /srv/guests/vmlinuz
   initrd: /srv/guests/initrd.img
   nics: [{network: lan}]

@@ -72,7 +72,7 @@ func (s *site) rollBack(ctx context.Context, cluster, check string) error {
 
 // useAnonymousMemory restarts the cluster as a node does whose kernel cannot write-protect shared memory.
 func (s *site) useAnonymousMemory(ctx context.Context) error {
-	err := s.withSettings(ctx, "$a guest_memory: anonymous", func() error {
+	err := s.withSettings(ctx, "s/^guest_memory:.*/guest_memory: anonymous/", func() error {
 		if err := s.restart(ctx, ""); err != nil {
 			return err
 		}

@@ -72,8 +72,11 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 }
 
 // optionalSteps leaves one step that always has something to do.
+// spilling is a setting that -without turns off, because earlier releases refuse it.
+const spilling = "spill"
+
 func optionalSteps() []string {
-	return slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
+	return append(slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" }), spilling)
 }
 
 func (o options) check() (err error) {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -58,6 +59,7 @@ func walkSeeds(ctx context.Context, o options, progress io.Writer) (report, erro
 			cfg := o.Config
 			cfg.Seed += uint64(i)
 			cfg.Settings = plan.Draw(cfg.Seed)
+			cfg.Settings.Spill = cfg.Settings.Spill && !slices.Contains(o.Without, spilling)
 			out, err := walkSeed(ctx, cfg, progress)
 			if err != nil {
 				return err

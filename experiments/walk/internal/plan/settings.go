@@ -10,8 +10,8 @@ type Memory string
 // The kinds of memory.
 const (
 	Shared    Memory = "shared"
-	Anonymous Memory = "anonymous"
-	Huge      Memory = "huge" // shared, with transparent huge pages
+	Anonymous Memory = "anonymous" // whose transparent huge pages are tracked as whole chunks
+	Huge      Memory = "huge"      // shared, with transparent huge pages
 )
 
 // Disk is what a disk begins as.
@@ -30,6 +30,7 @@ type Settings struct {
 	TierMiB        int
 	Encrypt        bool
 	CaptureMiB     int
+	Spill          bool
 	Compression    string
 	StorageMiBPerS int
 	LazyMiBPerS    int
@@ -63,6 +64,9 @@ func Draw(seed uint64) Settings {
 	}
 	if r.IntN(12) == 0 { // from 64 MiB of data on, restarts and recoveries use lazy memory unasked
 		s.Guests, s.GuestMiB, s.StorageMiBPerS, s.LazyMiBPerS = 2, 80, 0, 16*s.LazyMiBPerS
+	}
+	if s.Spill = r.IntN(3) > 0; s.Spill && s.CaptureMiB < 256 { // so little that the guests exceed it
+		s.CaptureMiB = 8
 	}
 	return s
 }

@@ -64,6 +64,7 @@ type report struct {
 	Existed          bool
 	Kept             []string `json:"kept_checkpoints"`
 	Final            bool
+	Guests           json.RawMessage // a list, or a number
 	Clusters         []drained
 	Nodes            []struct{ Clusters []drained }
 

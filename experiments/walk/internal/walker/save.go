@@ -1,6 +1,7 @@
 package walker
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -25,6 +26,9 @@ func (a *act) take(flags ...string) error {
 		return err
 	}
 	a.saw("checkpoints taken", rep.Level)
+	if bytes.Contains(rep.Guests, []byte(`"spilled_bytes"`)) {
+		a.saw("checkpoints taken", "with spilled memory")
+	}
 	a.note(func(t *turn) {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,

@@ -70,6 +70,9 @@ lazy_mib_per_s: %d
 drain_budget: %s
 storage: {compression: %s, mib_per_s: %d}
 `, memory, s.CaptureMiB, s.LazyMiBPerS, w.lease(), s.Compression, s.StorageMiBPerS)
+		if s.Spill { // state_dir is in memory, and the file has no name
+			node.Settings += "spill_dir: /var/tmp\n"
+		}
 		cfg.Nodes = append(cfg.Nodes, node)
 	}
 	return cfg
