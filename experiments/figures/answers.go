@@ -81,15 +81,6 @@ var answers = map[string]table{
 		{"otherwise wrong", sum("doubled", "reordered", "corrupt", "broken")},
 		{"longest TCP stall, ms", only("wire=tcp", largest("gap_ms"))},
 	}},
-	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
-		{"nodes", largest("nodes")},
-		{"until the commit, ms", spread("commit_ms")},
-		{"first to last pause, ms", spread("skew_ms")},
-		{"n", samples("commit_ms")},
-		{"CPU ms a node", median("cpu_ms")},
-		{"CPU % at rest", median("idle_cpu_percent")},
-		{"memory, MiB", median("peak_mib")},
-	}},
 	"store": {result: "store", command: "store", named: []line{
 		{"Fermata with s2", "tool=fermata s2"},
 		{"the same, encrypted", "tool=fermata s2, encrypted"},
@@ -103,16 +94,5 @@ var answers = map[string]table{
 		{"restore, MB/s", only("step=restore", spread("mb_per_s"))},
 		{"n", only("step=full", samples("mb_per_s"))},
 		{"three checkpoints, MB", only("step=next", medianIn(1e6, "stored_bytes"))},
-	}},
-	"pagecache": {result: "pagecache", command: "pagecache", where: "workload=copy", named: []line{
-		{"Fermata", "method=fermata"},
-		{"without references to the base image", "method=fermata-no-references"},
-		{"QEMU's migration to a file", "method=stop-and-copy"},
-		{"QEMU's background snapshot", "method=background-snapshot"},
-	}, columns: []column{
-		{"stored, MiB", only("storage=local", median("stored_mib"))},
-		{"durable, s", only("storage=local", spread("durable_s"))},
-		{"at 100 MB/s, s", only("storage=slow", spread("durable_s"))},
-		{"n", only("storage=local", samples("durable_s"))},
 	}},
 }

@@ -96,6 +96,26 @@ var details = map[string]table{
 			{"MTBF known", only("month.learnt=false", spread("month.over_daly"))},
 			{"MTBF learnt", only("month.learnt=true", spread("month.over_daly"))},
 		}},
+	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
+		{"nodes", largest("nodes")},
+		{"until the commit, ms", spread("commit_ms")},
+		{"first to last pause, ms", spread("skew_ms")},
+		{"n", samples("commit_ms")},
+		{"CPU ms a node", median("cpu_ms")},
+		{"CPU % at rest", median("idle_cpu_percent")},
+		{"memory, MiB", median("peak_mib")},
+	}},
+	"pagecache": {result: "pagecache", command: "pagecache", where: "workload=copy", named: []line{
+		{"Fermata", "method=fermata"},
+		{"without references to the base image", "method=fermata-no-references"},
+		{"QEMU's migration to a file", "method=stop-and-copy"},
+		{"QEMU's background snapshot", "method=background-snapshot"},
+	}, columns: []column{
+		{"stored, MiB", only("storage=local", median("stored_mib"))},
+		{"durable, s", only("storage=local", spread("durable_s"))},
+		{"at 100 MB/s, s", only("storage=slow", spread("durable_s"))},
+		{"n", only("storage=local", samples("durable_s"))},
+	}},
 	"scalejobs": {result: "scalejobs", command: "scale -jobs 30,300", by: []string{"jobs"}, columns: []column{
 		{"jobs", label("jobs")},
 		{"leader's processor time per job, ms", median("cpu_ms_per_job")},
