@@ -17,7 +17,7 @@ func (m *ownMemory) hotRound(a Allowance, after func()) int64 {
 
 func TestTracker_LeavesAKnownHotSetOpenUntilItCools(t *testing.T) {
 	m, allowed := filledMemory(t), Allowance{Pause: time.Minute}
-	m.leastHot = ownBytes
+	m.leastHot = ownBytes / 2
 	value := byte(1)
 	rewrite := func() { value++; m.fill(0, ownPages, value) }
 	scatter := func() {
