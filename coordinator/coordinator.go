@@ -75,6 +75,7 @@ type Coordinator struct {
 // leadership holds the parts that exist only while a coordinator leads.
 type leadership struct {
 	plans status.Plans // for the page
+	bench atomic.Bool  // a call of HoldBench lasts
 
 	term       *term.Term
 	nodes      *inventory.Registry

@@ -15,7 +15,7 @@
 //	hostfile    opens the files of this node that specifications name
 //	tier        keeps transient checkpoints, and drains them
 //	spill       (internal) keeps old contents of memory on the node's disk
-//	storage     opens the repository
+//	storage     opens the repository, and times its file system
 //
 // They use these packages:
 //

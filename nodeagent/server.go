@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/identity"
@@ -15,7 +16,8 @@ import (
 // does the work. Interceptors translate errors and check the caller's role.
 type nodeServer struct {
 	api.UnimplementedNodeServer
-	agent *Agent
+	agent  *Agent
+	prober storage.Prober
 }
 
 func serverOptions(id *identity.Identity) []grpc.ServerOption {

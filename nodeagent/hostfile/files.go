@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/vfs"
+	"fermata/internal/benchguest"
 	"fermata/vmm/descriptor"
 )
 
@@ -96,8 +97,11 @@ func (f *Files) open(ctx context.Context, path string) (*os.File, error) {
 	return call(ctx, f, "open", path, func() (*os.File, error) { return openAs(ctx, open) }, f.close)
 }
 
-// openRegular is open without block devices.
+// openRegular is open without block devices, and with the kernel that is built in.
 func (f *Files) openRegular(ctx context.Context, path string) (*os.File, error) {
+	if path == benchguest.Path {
+		return benchguest.Open()
+	}
 	file, err := f.open(ctx, path)
 	if err != nil {
 		return nil, err

@@ -2,6 +2,7 @@ package api
 
 // The entries of NodeInfo.Features. Each says which fields the agent knows.
 const (
+	FeatureBench          = "bench"           // the call ProbeStorage, and the built-in kernel of fermata bench
 	FeatureBoot           = "boot"            // firmware, display, rng, vmgenid and cloud_init of GuestSpec
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
 	FeatureFaults         = "faults"          // the calls BeginFault and ReadFaults
@@ -22,7 +23,7 @@ const (
 // Features returns NodeInfo.Features for an agent of this version.
 func Features() []string {
 	return []string{
-		FeatureBoot,
+		FeatureBench, FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
 		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal,

@@ -572,6 +572,389 @@ func (Outside) EnumDescriptor() ([]byte, []int) {
 	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
+type HoldBenchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldBenchRequest) Reset() {
+	*x = HoldBenchRequest{}
+	mi := &file_fermata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldBenchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldBenchRequest) ProtoMessage() {}
+
+func (x *HoldBenchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldBenchRequest.ProtoReflect.Descriptor instead.
+func (*HoldBenchRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{0}
+}
+
+type HoldBenchReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldBenchReply) Reset() {
+	*x = HoldBenchReply{}
+	mi := &file_fermata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldBenchReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldBenchReply) ProtoMessage() {}
+
+func (x *HoldBenchReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldBenchReply.ProtoReflect.Descriptor instead.
+func (*HoldBenchReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{1}
+}
+
+type MeasureStorageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`  // 1 to 1024 different ones
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // for each node, as in ProbeStorageRequest
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureStorageRequest) Reset() {
+	*x = MeasureStorageRequest{}
+	mi := &file_fermata_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureStorageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureStorageRequest) ProtoMessage() {}
+
+func (x *MeasureStorageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureStorageRequest.ProtoReflect.Descriptor instead.
+func (*MeasureStorageRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *MeasureStorageRequest) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *MeasureStorageRequest) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type MeasureStorageReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nodes         []*StorageProbe        `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"` // in the order of the request
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureStorageReply) Reset() {
+	*x = MeasureStorageReply{}
+	mi := &file_fermata_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureStorageReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureStorageReply) ProtoMessage() {}
+
+func (x *MeasureStorageReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureStorageReply.ProtoReflect.Descriptor instead.
+func (*MeasureStorageReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *MeasureStorageReply) GetNodes() []*StorageProbe {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// ProbeStorageRequest asks for the write if it is the first of its call, and for the read if it is the second.
+type ProbeStorageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // in the first: a multiple of 2 MiB, at most 4 GiB; with 0, nothing is written
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeStorageRequest) Reset() {
+	*x = ProbeStorageRequest{}
+	mi := &file_fermata_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeStorageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeStorageRequest) ProtoMessage() {}
+
+func (x *ProbeStorageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeStorageRequest.ProtoReflect.Descriptor instead.
+func (*ProbeStorageRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ProbeStorageRequest) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// StorageProbe says how a node stores, and how long it took to write and read a file around the page cache.
+type StorageProbe struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`                 // why the file could not be written or read; empty: it could
+	WriteUs       uint64                 `protobuf:"varint,3,opt,name=write_us,json=writeUs,proto3" json:"write_us,omitempty"` // until it was durable
+	ReadUs        uint64                 `protobuf:"varint,4,opt,name=read_us,json=readUs,proto3" json:"read_us,omitempty"`
+	SizeBytes     uint64                 `protobuf:"varint,5,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of the repository's file system; 0: unknown
+	FreeBytes     uint64                 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	Settings      *NodeSettings          `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"` // absent if the node has not answered
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StorageProbe) Reset() {
+	*x = StorageProbe{}
+	mi := &file_fermata_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StorageProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StorageProbe) ProtoMessage() {}
+
+func (x *StorageProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StorageProbe.ProtoReflect.Descriptor instead.
+func (*StorageProbe) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *StorageProbe) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *StorageProbe) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *StorageProbe) GetWriteUs() uint64 {
+	if x != nil {
+		return x.WriteUs
+	}
+	return 0
+}
+
+func (x *StorageProbe) GetReadUs() uint64 {
+	if x != nil {
+		return x.ReadUs
+	}
+	return 0
+}
+
+func (x *StorageProbe) GetSizeBytes() uint64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *StorageProbe) GetFreeBytes() uint64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *StorageProbe) GetSettings() *NodeSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// NodeSettings has those settings of an agent on which the cost of a checkpoint depends.
+type NodeSettings struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	CaptureBytes        uint64                 `protobuf:"varint,1,opt,name=capture_bytes,json=captureBytes,proto3" json:"capture_bytes,omitempty"`
+	WriteBytesPerSecond uint64                 `protobuf:"varint,2,opt,name=write_bytes_per_second,json=writeBytesPerSecond,proto3" json:"write_bytes_per_second,omitempty"` // 0: no limit
+	Direct              bool                   `protobuf:"varint,3,opt,name=direct,proto3" json:"direct,omitempty"`
+	NoPacing            bool                   `protobuf:"varint,4,opt,name=no_pacing,json=noPacing,proto3" json:"no_pacing,omitempty"`
+	FabricPlaintext     bool                   `protobuf:"varint,5,opt,name=fabric_plaintext,json=fabricPlaintext,proto3" json:"fabric_plaintext,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *NodeSettings) Reset() {
+	*x = NodeSettings{}
+	mi := &file_fermata_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSettings) ProtoMessage() {}
+
+func (x *NodeSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
+func (*NodeSettings) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *NodeSettings) GetCaptureBytes() uint64 {
+	if x != nil {
+		return x.CaptureBytes
+	}
+	return 0
+}
+
+func (x *NodeSettings) GetWriteBytesPerSecond() uint64 {
+	if x != nil {
+		return x.WriteBytesPerSecond
+	}
+	return 0
+}
+
+func (x *NodeSettings) GetDirect() bool {
+	if x != nil {
+		return x.Direct
+	}
+	return false
+}
+
+func (x *NodeSettings) GetNoPacing() bool {
+	if x != nil {
+		return x.NoPacing
+	}
+	return false
+}
+
+func (x *NodeSettings) GetFabricPlaintext() bool {
+	if x != nil {
+		return x.FabricPlaintext
+	}
+	return false
+}
+
 type BrowseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Page          string                 `protobuf:"bytes,1,opt,name=page,proto3" json:"page,omitempty"`  // such as "cluster"; empty: the overview
@@ -583,7 +966,7 @@ type BrowseRequest struct {
 
 func (x *BrowseRequest) Reset() {
 	*x = BrowseRequest{}
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +978,7 @@ func (x *BrowseRequest) String() string {
 func (*BrowseRequest) ProtoMessage() {}
 
 func (x *BrowseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[0]
+	mi := &file_fermata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +991,7 @@ func (x *BrowseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseRequest.ProtoReflect.Descriptor instead.
 func (*BrowseRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{0}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BrowseRequest) GetPage() string {
@@ -644,7 +1027,7 @@ type BrowseReply struct {
 
 func (x *BrowseReply) Reset() {
 	*x = BrowseReply{}
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +1039,7 @@ func (x *BrowseReply) String() string {
 func (*BrowseReply) ProtoMessage() {}
 
 func (x *BrowseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[1]
+	mi := &file_fermata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +1052,7 @@ func (x *BrowseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseReply.ProtoReflect.Descriptor instead.
 func (*BrowseReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{1}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BrowseReply) GetStatus() uint32 {
@@ -712,7 +1095,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +1107,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[2]
+	mi := &file_fermata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +1120,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{2}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Job) GetUid() uint32 {
@@ -779,7 +1162,7 @@ type BeginAttemptRequest struct {
 
 func (x *BeginAttemptRequest) Reset() {
 	*x = BeginAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -791,7 +1174,7 @@ func (x *BeginAttemptRequest) String() string {
 func (*BeginAttemptRequest) ProtoMessage() {}
 
 func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[3]
+	mi := &file_fermata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -804,7 +1187,7 @@ func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginAttemptRequest.ProtoReflect.Descriptor instead.
 func (*BeginAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{3}
+	return file_fermata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BeginAttemptRequest) GetKey() string {
@@ -872,7 +1255,7 @@ type EndAttemptRequest struct {
 
 func (x *EndAttemptRequest) Reset() {
 	*x = EndAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +1267,7 @@ func (x *EndAttemptRequest) String() string {
 func (*EndAttemptRequest) ProtoMessage() {}
 
 func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[4]
+	mi := &file_fermata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +1280,7 @@ func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptRequest.ProtoReflect.Descriptor instead.
 func (*EndAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{4}
+	return file_fermata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EndAttemptRequest) GetFinished() bool {
@@ -916,7 +1299,7 @@ type EndAttemptReply struct {
 
 func (x *EndAttemptReply) Reset() {
 	*x = EndAttemptReply{}
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1311,7 @@ func (x *EndAttemptReply) String() string {
 func (*EndAttemptReply) ProtoMessage() {}
 
 func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[5]
+	mi := &file_fermata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1324,7 @@ func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
 func (*EndAttemptReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{5}
+	return file_fermata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EndAttemptReply) GetWarning() string {
@@ -962,7 +1345,7 @@ type EndJobRequest struct {
 
 func (x *EndJobRequest) Reset() {
 	*x = EndJobRequest{}
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1357,7 @@ func (x *EndJobRequest) String() string {
 func (*EndJobRequest) ProtoMessage() {}
 
 func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1370,7 @@ func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobRequest.ProtoReflect.Descriptor instead.
 func (*EndJobRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EndJobRequest) GetJob() *Job {
@@ -1020,7 +1403,7 @@ type EndJobReply struct {
 
 func (x *EndJobReply) Reset() {
 	*x = EndJobReply{}
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1415,7 @@ func (x *EndJobReply) String() string {
 func (*EndJobReply) ProtoMessage() {}
 
 func (x *EndJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1428,7 @@ func (x *EndJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobReply.ProtoReflect.Descriptor instead.
 func (*EndJobReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EndJobReply) GetCluster() string {
@@ -1064,7 +1447,7 @@ type CreateClusterRequest struct {
 
 func (x *CreateClusterRequest) Reset() {
 	*x = CreateClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1459,7 @@ func (x *CreateClusterRequest) String() string {
 func (*CreateClusterRequest) ProtoMessage() {}
 
 func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1472,7 @@ func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateClusterRequest.ProtoReflect.Descriptor instead.
 func (*CreateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CreateClusterRequest) GetSpecYaml() []byte {
@@ -1107,7 +1490,7 @@ type ListClustersRequest struct {
 
 func (x *ListClustersRequest) Reset() {
 	*x = ListClustersRequest{}
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1502,7 @@ func (x *ListClustersRequest) String() string {
 func (*ListClustersRequest) ProtoMessage() {}
 
 func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1515,7 @@ func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersRequest.ProtoReflect.Descriptor instead.
 func (*ListClustersRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{9}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 type ListClustersReply struct {
@@ -1144,7 +1527,7 @@ type ListClustersReply struct {
 
 func (x *ListClustersReply) Reset() {
 	*x = ListClustersReply{}
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1539,7 @@ func (x *ListClustersReply) String() string {
 func (*ListClustersReply) ProtoMessage() {}
 
 func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1552,7 @@ func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersReply.ProtoReflect.Descriptor instead.
 func (*ListClustersReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{10}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListClustersReply) GetClusters() []*Cluster {
@@ -1188,7 +1571,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1583,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1596,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -1239,7 +1622,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1634,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1647,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -1311,7 +1694,7 @@ type MemoryArrival struct {
 
 func (x *MemoryArrival) Reset() {
 	*x = MemoryArrival{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1706,7 @@ func (x *MemoryArrival) String() string {
 func (*MemoryArrival) ProtoMessage() {}
 
 func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1719,7 @@ func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
 func (*MemoryArrival) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MemoryArrival) GetMissingBytes() uint64 {
@@ -1402,7 +1785,7 @@ type GuestLoad struct {
 
 func (x *GuestLoad) Reset() {
 	*x = GuestLoad{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1414,7 +1797,7 @@ func (x *GuestLoad) String() string {
 func (*GuestLoad) ProtoMessage() {}
 
 func (x *GuestLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1427,7 +1810,7 @@ func (x *GuestLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
 func (*GuestLoad) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GuestLoad) GetGuest() string {
@@ -1476,7 +1859,7 @@ type StepTime struct {
 
 func (x *StepTime) Reset() {
 	*x = StepTime{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1488,7 +1871,7 @@ func (x *StepTime) String() string {
 func (*StepTime) ProtoMessage() {}
 
 func (x *StepTime) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1501,7 +1884,7 @@ func (x *StepTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
 func (*StepTime) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StepTime) GetStep() string {
@@ -1528,7 +1911,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1540,7 +1923,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1553,7 +1936,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -1580,7 +1963,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1975,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1988,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -1631,7 +2014,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +2026,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +2039,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteClusterReply) GetDropped() []string {
@@ -1676,7 +2059,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +2071,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +2084,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -1733,7 +2116,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1745,7 +2128,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1758,7 +2141,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -1810,7 +2193,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2205,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2218,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -1893,7 +2276,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1905,7 +2288,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1918,7 +2301,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -2001,7 +2384,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2396,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +2409,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -2059,7 +2442,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2454,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2467,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -2145,7 +2528,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2157,7 +2540,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2170,7 +2553,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -2258,7 +2641,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2270,7 +2653,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2283,7 +2666,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -2372,7 +2755,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2384,7 +2767,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2397,7 +2780,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -2415,7 +2798,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2427,7 +2810,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2823,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 type ListCheckpointsRequest struct {
@@ -2452,7 +2835,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2464,7 +2847,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2477,7 +2860,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -2496,7 +2879,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2891,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2904,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -2540,7 +2923,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2935,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2948,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -2584,7 +2967,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2596,7 +2979,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2609,7 +2992,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -2628,7 +3011,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +3023,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +3036,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -2672,7 +3055,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +3067,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +3080,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -2729,7 +3112,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +3124,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +3137,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -2860,7 +3243,7 @@ type BranchRequest struct {
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2872,7 +3255,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2885,7 +3268,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -2966,7 +3349,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3361,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3374,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 type ListNodesReply struct {
@@ -3003,7 +3386,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3015,7 +3398,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3028,7 +3411,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -3047,7 +3430,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3442,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3455,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -3093,7 +3476,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3488,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3501,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -3155,7 +3538,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3167,7 +3550,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3180,7 +3563,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -3217,7 +3600,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3612,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3625,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -3289,7 +3672,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3684,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3697,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -3382,7 +3765,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3777,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3790,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -3425,7 +3808,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3437,7 +3820,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3450,7 +3833,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 type GetRevocationsRequest struct {
@@ -3461,7 +3844,7 @@ type GetRevocationsRequest struct {
 
 func (x *GetRevocationsRequest) Reset() {
 	*x = GetRevocationsRequest{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3856,7 @@ func (x *GetRevocationsRequest) String() string {
 func (*GetRevocationsRequest) ProtoMessage() {}
 
 func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3869,7 @@ func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*GetRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 // RevocationList names the certificates that are revoked. A list only grows.
@@ -3500,7 +3883,7 @@ type RevocationList struct {
 
 func (x *RevocationList) Reset() {
 	*x = RevocationList{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3512,7 +3895,7 @@ func (x *RevocationList) String() string {
 func (*RevocationList) ProtoMessage() {}
 
 func (x *RevocationList) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3525,7 +3908,7 @@ func (x *RevocationList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevocationList.ProtoReflect.Descriptor instead.
 func (*RevocationList) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RevocationList) GetCrl() []byte {
@@ -3554,7 +3937,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3566,7 +3949,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3579,7 +3962,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -3620,7 +4003,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3632,7 +4015,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3645,7 +4028,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -3679,7 +4062,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3691,7 +4074,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3704,7 +4087,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -3783,7 +4166,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +4178,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +4191,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Operation) GetId() string {
@@ -3898,7 +4281,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3910,7 +4293,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3923,7 +4306,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -3949,7 +4332,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3961,7 +4344,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3974,7 +4357,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -3994,7 +4377,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4006,7 +4389,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4019,7 +4402,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -4045,7 +4428,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4440,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4453,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -4093,7 +4476,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4488,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4501,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -4166,7 +4549,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4561,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4574,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -4218,7 +4601,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4230,7 +4613,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4243,7 +4626,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -4269,7 +4652,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4664,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4677,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -4322,7 +4705,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4334,7 +4717,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4347,7 +4730,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -4393,7 +4776,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4788,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4801,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4477,7 +4860,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4872,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4885,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -4569,7 +4952,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4581,7 +4964,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4594,7 +4977,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Fault) GetKind() string {
@@ -4776,7 +5159,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4788,7 +5171,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +5184,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Link) GetFrom() string {
@@ -4837,7 +5220,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +5232,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +5245,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Injection) GetId() string {
@@ -4947,7 +5330,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5342,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5355,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -5012,7 +5395,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5024,7 +5407,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5037,7 +5420,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -5057,7 +5440,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5069,7 +5452,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5082,7 +5465,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -5109,7 +5492,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5121,7 +5504,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5134,7 +5517,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -5161,7 +5544,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5173,7 +5556,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5186,7 +5569,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -5214,7 +5597,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5226,7 +5609,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5239,7 +5622,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -5278,7 +5661,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5673,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5686,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -5380,7 +5763,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5392,7 +5775,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5405,7 +5788,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Event) GetStep() string {
@@ -5561,7 +5944,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5573,7 +5956,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5586,7 +5969,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Cluster) GetName() string {
@@ -5727,7 +6110,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5739,7 +6122,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5752,7 +6135,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -5893,7 +6276,7 @@ type GuestResets struct {
 
 func (x *GuestResets) Reset() {
 	*x = GuestResets{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +6288,7 @@ func (x *GuestResets) String() string {
 func (*GuestResets) ProtoMessage() {}
 
 func (x *GuestResets) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +6301,7 @@ func (x *GuestResets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestResets.ProtoReflect.Descriptor instead.
 func (*GuestResets) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GuestResets) GetCount() uint64 {
@@ -5964,7 +6347,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5976,7 +6359,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5989,7 +6372,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *NICStatus) GetName() string {
@@ -6142,7 +6525,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6154,7 +6537,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6167,7 +6550,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -6467,7 +6850,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6479,7 +6862,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6492,7 +6875,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GuestReport) GetName() string {
@@ -6825,7 +7208,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6837,7 +7220,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6850,7 +7233,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiskReport) GetName() string {
@@ -6924,7 +7307,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7319,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6949,7 +7332,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -7084,7 +7467,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7096,7 +7479,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7109,7 +7492,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -7163,7 +7546,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7175,7 +7558,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7188,7 +7571,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -7244,7 +7627,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7639,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7269,7 +7652,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Damage) GetObject() string {
@@ -7333,7 +7716,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7728,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7741,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -7584,7 +7967,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7596,7 +7979,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7609,7 +7992,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -7654,7 +8037,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7666,7 +8049,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7679,7 +8062,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Processor) GetAccel() string {
@@ -7729,7 +8112,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7741,7 +8124,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +8137,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -7791,7 +8174,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7803,7 +8186,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7816,7 +8199,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -7863,7 +8246,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7875,7 +8258,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7888,7 +8271,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -7952,7 +8335,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7964,7 +8347,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7977,7 +8360,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -8013,7 +8396,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8408,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8421,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -8078,7 +8461,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8090,7 +8473,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8103,7 +8486,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -8172,7 +8555,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8184,7 +8567,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8197,7 +8580,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *LeaveRequest) GetNode() string {
@@ -8223,7 +8606,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8618,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8248,7 +8631,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReturnRequest) GetNode() string {
@@ -8267,7 +8650,7 @@ type ReturnReply struct {
 
 func (x *ReturnReply) Reset() {
 	*x = ReturnReply{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8279,7 +8662,7 @@ func (x *ReturnReply) String() string {
 func (*ReturnReply) ProtoMessage() {}
 
 func (x *ReturnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8292,7 +8675,7 @@ func (x *ReturnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
 func (*ReturnReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ReturnReply) GetCordon() string {
@@ -8315,7 +8698,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8327,7 +8710,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8340,7 +8723,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -8381,7 +8764,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8393,7 +8776,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8406,7 +8789,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -8457,7 +8840,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8469,7 +8852,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8482,7 +8865,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -8520,7 +8903,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8532,7 +8915,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +8928,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -8571,7 +8954,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8583,7 +8966,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8596,7 +8979,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -8625,7 +9008,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8637,7 +9020,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8650,7 +9033,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -8728,7 +9111,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8740,7 +9123,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8753,7 +9136,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -8791,7 +9174,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +9186,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +9199,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *FaultState) GetId() string {
@@ -8865,7 +9248,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8877,7 +9260,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8890,7 +9273,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -8923,7 +9306,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8935,7 +9318,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8948,7 +9331,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -8998,7 +9381,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9010,7 +9393,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9023,7 +9406,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -9228,7 +9611,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9240,7 +9623,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9253,7 +9636,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -9297,7 +9680,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9309,7 +9692,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9322,7 +9705,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -9365,7 +9748,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9377,7 +9760,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9390,7 +9773,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *User) GetUid() uint32 {
@@ -9428,7 +9811,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +9823,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +9836,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -9502,7 +9885,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9514,7 +9897,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9527,7 +9910,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -9579,7 +9962,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9591,7 +9974,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9604,7 +9987,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -9713,7 +10096,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9725,7 +10108,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9738,7 +10121,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *NICSpec) GetName() string {
@@ -9790,7 +10173,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9802,7 +10185,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9815,7 +10198,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Peer) GetNode() string {
@@ -9850,7 +10233,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9862,7 +10245,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9875,7 +10258,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -9922,7 +10305,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9934,7 +10317,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9947,7 +10330,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -10077,7 +10460,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10089,7 +10472,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10485,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -10137,7 +10520,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10149,7 +10532,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10162,7 +10545,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -10206,7 +10589,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10218,7 +10601,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10231,7 +10614,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -10317,7 +10700,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10329,7 +10712,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10342,7 +10725,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -10376,7 +10759,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10771,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10784,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -10427,7 +10810,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10439,7 +10822,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10452,7 +10835,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -10472,7 +10855,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10484,7 +10867,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10497,7 +10880,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -10523,7 +10906,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10918,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10548,7 +10931,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -10568,7 +10951,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10580,7 +10963,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10593,7 +10976,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -10618,7 +11001,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10630,7 +11013,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10643,7 +11026,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -10658,7 +11041,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10670,7 +11053,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10683,7 +11066,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -10735,7 +11118,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10747,7 +11130,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10760,7 +11143,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -10879,7 +11262,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10891,7 +11274,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10904,7 +11287,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -10941,7 +11324,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10953,7 +11336,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10966,7 +11349,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -10998,7 +11381,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11010,7 +11393,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11023,7 +11406,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 type PersistRoundRequest struct {
@@ -11035,7 +11418,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11047,7 +11430,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11060,7 +11443,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -11081,7 +11464,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11093,7 +11476,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11106,7 +11489,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -11148,7 +11531,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11160,7 +11543,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11173,7 +11556,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -11263,7 +11646,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11275,7 +11658,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11288,7 +11671,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -11368,7 +11751,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11380,7 +11763,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11393,7 +11776,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -11446,7 +11829,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11458,7 +11841,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11471,7 +11854,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -11526,7 +11909,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11538,7 +11921,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11551,7 +11934,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -11576,7 +11959,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11588,7 +11971,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11601,7 +11984,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 type StayRoundRequest struct {
@@ -11614,7 +11997,7 @@ type StayRoundRequest struct {
 
 func (x *StayRoundRequest) Reset() {
 	*x = StayRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11626,7 +12009,7 @@ func (x *StayRoundRequest) String() string {
 func (*StayRoundRequest) ProtoMessage() {}
 
 func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11639,7 +12022,7 @@ func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
 func (*StayRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *StayRoundRequest) GetRound() *Round {
@@ -11667,7 +12050,7 @@ type StayRoundReply struct {
 
 func (x *StayRoundReply) Reset() {
 	*x = StayRoundReply{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11679,7 +12062,7 @@ func (x *StayRoundReply) String() string {
 func (*StayRoundReply) ProtoMessage() {}
 
 func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11692,7 +12075,7 @@ func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
 func (*StayRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *StayRoundReply) GetPaused() bool {
@@ -11718,7 +12101,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11730,7 +12113,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11743,7 +12126,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -11771,7 +12154,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11783,7 +12166,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11796,7 +12179,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -11877,7 +12260,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11889,7 +12272,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11902,7 +12285,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -11959,7 +12342,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11971,7 +12354,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11984,7 +12367,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -12022,7 +12405,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12034,7 +12417,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12047,7 +12430,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -12097,7 +12480,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12109,7 +12492,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12122,7 +12505,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -12156,7 +12539,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12168,7 +12551,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12181,7 +12564,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -12211,7 +12594,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12223,7 +12606,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12236,7 +12619,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -12278,7 +12661,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12290,7 +12673,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12303,7 +12686,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -12336,7 +12719,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12348,7 +12731,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12361,7 +12744,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -12381,7 +12764,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12393,7 +12776,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12406,7 +12789,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -12434,7 +12817,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12446,7 +12829,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12459,7 +12842,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -12485,7 +12868,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12497,7 +12880,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12510,7 +12893,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -12530,7 +12913,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12542,7 +12925,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12555,7 +12938,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -12580,7 +12963,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12592,7 +12975,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12605,7 +12988,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{164}
 }
 
 type KeepPartRequest struct {
@@ -12619,7 +13002,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12631,7 +13014,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12644,7 +13027,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -12679,7 +13062,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12691,7 +13074,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12704,7 +13087,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{159}
+	return file_fermata_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -12731,7 +13114,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12743,7 +13126,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12756,7 +13139,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{160}
+	return file_fermata_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -12783,7 +13166,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12795,7 +13178,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12808,7 +13191,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{161}
+	return file_fermata_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -12836,7 +13219,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12848,7 +13231,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12861,7 +13244,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{162}
+	return file_fermata_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -12894,7 +13277,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12906,7 +13289,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12919,7 +13302,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{163}
+	return file_fermata_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -12934,7 +13317,32 @@ var File_fermata_proto protoreflect.FileDescriptor
 const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"\rfermata.proto\x12\n" +
-	"fermata.v1\"K\n" +
+	"fermata.v1\"\x12\n" +
+	"\x10HoldBenchRequest\"\x10\n" +
+	"\x0eHoldBenchReply\"C\n" +
+	"\x15MeasureStorageRequest\x12\x14\n" +
+	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"E\n" +
+	"\x13MeasureStorageReply\x12.\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x18.fermata.v1.StorageProbeR\x05nodes\"+\n" +
+	"\x13ProbeStorageRequest\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xe4\x01\n" +
+	"\fStorageProbe\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x19\n" +
+	"\bwrite_us\x18\x03 \x01(\x04R\awriteUs\x12\x17\n" +
+	"\aread_us\x18\x04 \x01(\x04R\x06readUs\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x05 \x01(\x04R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\x124\n" +
+	"\bsettings\x18\a \x01(\v2\x18.fermata.v1.NodeSettingsR\bsettings\"\xc8\x01\n" +
+	"\fNodeSettings\x12#\n" +
+	"\rcapture_bytes\x18\x01 \x01(\x04R\fcaptureBytes\x123\n" +
+	"\x16write_bytes_per_second\x18\x02 \x01(\x04R\x13writeBytesPerSecond\x12\x16\n" +
+	"\x06direct\x18\x03 \x01(\bR\x06direct\x12\x1b\n" +
+	"\tno_pacing\x18\x04 \x01(\bR\bnoPacing\x12)\n" +
+	"\x10fabric_plaintext\x18\x05 \x01(\bR\x0ffabricPlaintext\"K\n" +
 	"\rBrowseRequest\x12\x12\n" +
 	"\x04page\x18\x01 \x01(\tR\x04page\x12\x12\n" +
 	"\x04form\x18\x02 \x01(\fR\x04form\x12\x12\n" +
@@ -14086,7 +14494,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
 	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x03\x12!\n" +
-	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xdb\x16\n" +
+	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xfa\x17\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -14132,11 +14540,14 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"EndAttempt\x12\x1d.fermata.v1.EndAttemptRequest\x1a\x1b.fermata.v1.EndAttemptReply\x12<\n" +
 	"\x06EndJob\x12\x19.fermata.v1.EndJobRequest\x1a\x17.fermata.v1.EndJobReply\x12<\n" +
-	"\x06Browse\x12\x19.fermata.v1.BrowseRequest\x1a\x17.fermata.v1.BrowseReply2\xc4\x01\n" +
+	"\x06Browse\x12\x19.fermata.v1.BrowseRequest\x1a\x17.fermata.v1.BrowseReply\x12G\n" +
+	"\tHoldBench\x12\x1c.fermata.v1.HoldBenchRequest\x1a\x1a.fermata.v1.HoldBenchReply0\x01\x12T\n" +
+	"\x0eMeasureStorage\x12!.fermata.v1.MeasureStorageRequest\x1a\x1f.fermata.v1.MeasureStorageReply2\xc4\x01\n" +
 	"\bRegistry\x12B\n" +
 	"\bRegister\x12\x1b.fermata.v1.RegisterRequest\x1a\x19.fermata.v1.RegisterReply\x126\n" +
 	"\x05Leave\x12\x18.fermata.v1.LeaveRequest\x1a\x11.fermata.v1.Event0\x01\x12<\n" +
-	"\x06Return\x12\x19.fermata.v1.ReturnRequest\x1a\x17.fermata.v1.ReturnReply2\xfd\t\n" +
+	"\x06Return\x12\x19.fermata.v1.ReturnRequest\x1a\x17.fermata.v1.ReturnReply2\xcc\n" +
+	"\n" +
 	"\x04Node\x12=\n" +
 	"\bDescribe\x12\x1b.fermata.v1.DescribeRequest\x1a\x14.fermata.v1.NodeInfo\x12N\n" +
 	"\vCheckGuests\x12\x1e.fermata.v1.CheckGuestsRequest\x1a\x1d.fermata.v1.CheckGuestsUpdate0\x01\x12Q\n" +
@@ -14149,7 +14560,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"ReadScreen\x12\x1d.fermata.v1.ScreenshotRequest\x1a\x1b.fermata.v1.ScreenshotReply\x12A\n" +
 	"\vTraceFrames\x12\x18.fermata.v1.TraceRequest\x1a\x16.fermata.v1.TraceChunk0\x01\x12E\n" +
-	"\vAttachGuest\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12C\n" +
+	"\vAttachGuest\x12\x19.fermata.v1.AttachRequest\x1a\x17.fermata.v1.AttachReply(\x010\x01\x12M\n" +
+	"\fProbeStorage\x12\x1f.fermata.v1.ProbeStorageRequest\x1a\x18.fermata.v1.StorageProbe(\x010\x01\x12C\n" +
 	"\n" +
 	"BeginFault\x12\x1d.fermata.v1.BeginFaultRequest\x1a\x16.fermata.v1.FaultState\x12H\n" +
 	"\n" +
@@ -14186,7 +14598,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 172)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 179)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -14198,471 +14610,486 @@ var file_fermata_proto_goTypes = []any{
 	(GuestState)(0),                 // 7: fermata.v1.GuestState
 	(GuestEnding)(0),                // 8: fermata.v1.GuestEnding
 	(Outside)(0),                    // 9: fermata.v1.Outside
-	(*BrowseRequest)(nil),           // 10: fermata.v1.BrowseRequest
-	(*BrowseReply)(nil),             // 11: fermata.v1.BrowseReply
-	(*Job)(nil),                     // 12: fermata.v1.Job
-	(*BeginAttemptRequest)(nil),     // 13: fermata.v1.BeginAttemptRequest
-	(*EndAttemptRequest)(nil),       // 14: fermata.v1.EndAttemptRequest
-	(*EndAttemptReply)(nil),         // 15: fermata.v1.EndAttemptReply
-	(*EndJobRequest)(nil),           // 16: fermata.v1.EndJobRequest
-	(*EndJobReply)(nil),             // 17: fermata.v1.EndJobReply
-	(*CreateClusterRequest)(nil),    // 18: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 19: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 20: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 21: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 22: fermata.v1.StartClusterRequest
-	(*MemoryArrival)(nil),           // 23: fermata.v1.MemoryArrival
-	(*GuestLoad)(nil),               // 24: fermata.v1.GuestLoad
-	(*StepTime)(nil),                // 25: fermata.v1.StepTime
-	(*StopClusterRequest)(nil),      // 26: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 27: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 28: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 29: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 30: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 31: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 32: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 33: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 34: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 35: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 36: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 37: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 38: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 39: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 40: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 41: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 42: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 43: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 44: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 45: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 46: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 47: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 48: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 49: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 50: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 51: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 52: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 53: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 54: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 55: fermata.v1.ForgetNodeReply
-	(*GetRevocationsRequest)(nil),   // 56: fermata.v1.GetRevocationsRequest
-	(*RevocationList)(nil),          // 57: fermata.v1.RevocationList
-	(*ReadHistoryRequest)(nil),      // 58: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 59: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 60: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 61: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 62: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 63: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 64: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 65: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 66: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 67: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 68: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 69: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 70: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 71: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 72: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 73: fermata.v1.Fault
-	(*Link)(nil),                    // 74: fermata.v1.Link
-	(*Injection)(nil),               // 75: fermata.v1.Injection
-	(*InjectRequest)(nil),           // 76: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 77: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 78: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 79: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 80: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 81: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 82: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 83: fermata.v1.Event
-	(*Cluster)(nil),                 // 84: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 85: fermata.v1.GuestStatus
-	(*GuestResets)(nil),             // 86: fermata.v1.GuestResets
-	(*NICStatus)(nil),               // 87: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 88: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 89: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 90: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 91: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 92: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 93: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 94: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 95: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 96: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 97: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 98: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 99: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 100: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 101: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 102: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 103: fermata.v1.UplinkStatus
-	(*LeaveRequest)(nil),            // 104: fermata.v1.LeaveRequest
-	(*ReturnRequest)(nil),           // 105: fermata.v1.ReturnRequest
-	(*ReturnReply)(nil),             // 106: fermata.v1.ReturnReply
-	(*RegisterRequest)(nil),         // 107: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 108: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 109: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 110: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 111: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 112: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 113: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 114: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 115: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 116: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 117: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 118: fermata.v1.CloudInit
-	(*Topology)(nil),                // 119: fermata.v1.Topology
-	(*User)(nil),                    // 120: fermata.v1.User
-	(*GuestHooks)(nil),              // 121: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 122: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 123: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 124: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 125: fermata.v1.Peer
-	(*PeerCard)(nil),                // 126: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 127: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 128: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 129: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 130: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 131: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 132: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 133: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 134: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 135: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 136: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 137: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 138: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 139: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 140: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 141: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 142: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 143: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 144: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 145: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 146: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 147: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 148: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 149: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 150: fermata.v1.FinishRoundReply
-	(*StayRoundRequest)(nil),        // 151: fermata.v1.StayRoundRequest
-	(*StayRoundReply)(nil),          // 152: fermata.v1.StayRoundReply
-	(*DrainCheckpointRequest)(nil),  // 153: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 154: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 155: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 156: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 157: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 158: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 159: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 160: fermata.v1.TierPart
-	(*TierPack)(nil),                // 161: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 162: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 163: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 164: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 165: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 166: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 167: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 168: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 169: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 170: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 171: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 172: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 173: fermata.v1.Backlog
-	nil,                             // 174: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 175: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 176: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 177: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 178: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 179: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 180: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 181: fermata.v1.NodeTier.NewestEntry
+	(*HoldBenchRequest)(nil),        // 10: fermata.v1.HoldBenchRequest
+	(*HoldBenchReply)(nil),          // 11: fermata.v1.HoldBenchReply
+	(*MeasureStorageRequest)(nil),   // 12: fermata.v1.MeasureStorageRequest
+	(*MeasureStorageReply)(nil),     // 13: fermata.v1.MeasureStorageReply
+	(*ProbeStorageRequest)(nil),     // 14: fermata.v1.ProbeStorageRequest
+	(*StorageProbe)(nil),            // 15: fermata.v1.StorageProbe
+	(*NodeSettings)(nil),            // 16: fermata.v1.NodeSettings
+	(*BrowseRequest)(nil),           // 17: fermata.v1.BrowseRequest
+	(*BrowseReply)(nil),             // 18: fermata.v1.BrowseReply
+	(*Job)(nil),                     // 19: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 20: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 21: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 22: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 23: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 24: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 25: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 26: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 27: fermata.v1.ListClustersReply
+	(*GetClusterRequest)(nil),       // 28: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 29: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 30: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 31: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 32: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 33: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 34: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 35: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 36: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 37: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 38: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 39: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 40: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 41: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 42: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 43: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 44: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 45: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 46: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 47: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 48: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 49: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 50: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 51: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 52: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 53: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 54: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 55: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 56: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 57: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 58: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 59: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 60: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 61: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 62: fermata.v1.ForgetNodeReply
+	(*GetRevocationsRequest)(nil),   // 63: fermata.v1.GetRevocationsRequest
+	(*RevocationList)(nil),          // 64: fermata.v1.RevocationList
+	(*ReadHistoryRequest)(nil),      // 65: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 66: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 67: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 68: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 69: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 70: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 71: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 72: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 73: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 74: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 75: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 76: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 77: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 78: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 79: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 80: fermata.v1.Fault
+	(*Link)(nil),                    // 81: fermata.v1.Link
+	(*Injection)(nil),               // 82: fermata.v1.Injection
+	(*InjectRequest)(nil),           // 83: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 84: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 85: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 86: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 87: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 88: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 89: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 90: fermata.v1.Event
+	(*Cluster)(nil),                 // 91: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 92: fermata.v1.GuestStatus
+	(*GuestResets)(nil),             // 93: fermata.v1.GuestResets
+	(*NICStatus)(nil),               // 94: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 95: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 96: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 97: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 98: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 99: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 100: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 101: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 102: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 103: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 104: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 105: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 106: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 107: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 108: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 109: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 110: fermata.v1.UplinkStatus
+	(*LeaveRequest)(nil),            // 111: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 112: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 113: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 114: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 115: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 116: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 117: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 118: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 119: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 120: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 121: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 122: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 123: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 124: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 125: fermata.v1.CloudInit
+	(*Topology)(nil),                // 126: fermata.v1.Topology
+	(*User)(nil),                    // 127: fermata.v1.User
+	(*GuestHooks)(nil),              // 128: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 129: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 130: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 131: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 132: fermata.v1.Peer
+	(*PeerCard)(nil),                // 133: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 134: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 135: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 136: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 137: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 138: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 139: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 140: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 141: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 142: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 143: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 144: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 145: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 146: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 147: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 148: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 149: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 150: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 151: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 152: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 153: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 154: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 155: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 156: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 157: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 158: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 159: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 160: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 161: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 162: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 163: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 164: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 165: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 166: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 167: fermata.v1.TierPart
+	(*TierPack)(nil),                // 168: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 169: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 170: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 171: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 172: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 173: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 174: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 175: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 176: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 177: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 178: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 179: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 180: fermata.v1.Backlog
+	nil,                             // 181: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 182: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 183: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 184: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 185: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 186: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 187: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 188: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
-	12,  // 0: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	84,  // 1: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	174, // 2: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
-	0,   // 3: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	23,  // 4: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
-	30,  // 5: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	31,  // 6: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	30,  // 7: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	34,  // 8: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	34,  // 9: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
-	2,   // 10: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
-	4,   // 11: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 12: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	88,  // 13: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	175, // 14: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,   // 15: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 16: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	176, // 17: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
-	0,   // 18: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 19: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	95,  // 20: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	53,  // 21: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	53,  // 22: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
-	60,  // 23: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	61,  // 24: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	5,   // 25: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	61,  // 26: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	71,  // 27: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	122, // 28: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	73,  // 29: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	74,  // 30: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	73,  // 31: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	75,  // 32: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	82,  // 33: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	84,  // 34: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	88,  // 35: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	91,  // 36: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	93,  // 37: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	52,  // 38: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 39: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	85,  // 40: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	103, // 41: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	85,  // 42: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	32,  // 43: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 44: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	35,  // 45: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	12,  // 46: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	154, // 47: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
-	7,   // 48: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	87,  // 49: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 50: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	23,  // 51: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	86,  // 52: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	177, // 53: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	178, // 54: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
-	89,  // 55: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 56: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	90,  // 57: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	92,  // 58: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	25,  // 59: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	24,  // 60: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	90,  // 61: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	94,  // 62: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	85,  // 63: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	103, // 64: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	96,  // 65: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	12,  // 66: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	179, // 67: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	155, // 68: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	97,  // 69: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	98,  // 70: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 71: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 72: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	101, // 73: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	102, // 74: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	99,  // 75: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	95,  // 76: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	110, // 77: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	57,  // 78: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	109, // 79: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	109, // 80: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	156, // 81: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	57,  // 82: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	110, // 83: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	110, // 84: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	73,  // 85: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	74,  // 86: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	113, // 87: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	75,  // 88: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	75,  // 89: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	110, // 90: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	114, // 91: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	123, // 92: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	124, // 93: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	122, // 94: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	121, // 95: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	12,  // 96: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	120, // 97: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	119, // 98: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	118, // 99: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	148, // 100: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	126, // 101: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	110, // 102: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	117, // 103: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	125, // 104: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	146, // 105: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	99,  // 106: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	100, // 107: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 108: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 109: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 110: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	127, // 111: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	131, // 112: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	24,  // 113: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	110, // 114: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	110, // 115: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	85,  // 116: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	110, // 117: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	110, // 118: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	138, // 119: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 120: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 121: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	157, // 122: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	138, // 123: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	138, // 124: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	145, // 125: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	146, // 126: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	89,  // 127: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	148, // 128: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	122, // 129: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	147, // 130: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	131, // 131: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	138, // 132: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	138, // 133: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
-	180, // 134: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	181, // 135: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	156, // 136: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	159, // 137: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	158, // 138: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	161, // 139: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	163, // 140: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	160, // 141: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	145, // 142: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	160, // 143: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	159, // 144: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	164, // 145: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	164, // 146: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	160, // 147: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	156, // 148: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	170, // 149: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	18,  // 150: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	19,  // 151: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	21,  // 152: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	22,  // 153: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	26,  // 154: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	27,  // 155: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	29,  // 156: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	33,  // 157: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	36,  // 158: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	36,  // 159: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	37,  // 160: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	39,  // 161: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	41,  // 162: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	42,  // 163: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	43,  // 164: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	153, // 165: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	45,  // 166: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	46,  // 167: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	47,  // 168: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	49,  // 169: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	50,  // 170: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	51,  // 171: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	54,  // 172: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	56,  // 173: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	57,  // 174: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	58,  // 175: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	62,  // 176: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	64,  // 177: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	65,  // 178: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	66,  // 179: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	68,  // 180: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 181: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	70,  // 182: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	76,  // 183: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	77,  // 184: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	78,  // 185: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	13,  // 186: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	14,  // 187: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	16,  // 188: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	10,  // 189: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	107, // 190: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	104, // 191: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	105, // 192: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	111, // 193: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	128, // 194: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	127, // 195: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	132, // 196: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	134, // 197: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	136, // 198: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	66,  // 199: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	68,  // 200: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	80,  // 201: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	70,  // 202: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	112, // 203: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	115, // 204: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	139, // 205: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	141, // 206: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	143, // 207: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	149, // 208: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	151, // 209: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	158, // 210: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	165, // 211: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	166, // 212: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	156, // 213: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	168, // 214: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	161, // 215: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	171, // 216: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	172, // 217: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	84,  // 218: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	20,  // 219: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	84,  // 220: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	83,  // 221: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	83,  // 222: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	28,  // 223: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	84,  // 224: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	84,  // 225: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	83,  // 226: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	61,  // 227: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	38,  // 228: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	40,  // 229: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	88,  // 230: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	83,  // 231: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	44,  // 232: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	83,  // 233: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	83,  // 234: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	83,  // 235: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	48,  // 236: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	95,  // 237: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	95,  // 238: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	83,  // 239: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	55,  // 240: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	57,  // 241: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	57,  // 242: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	59,  // 243: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	63,  // 244: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	61,  // 245: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	61,  // 246: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	67,  // 247: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	69,  // 248: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	81,  // 249: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	72,  // 250: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	75,  // 251: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	79,  // 252: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	79,  // 253: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	83,  // 254: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	15,  // 255: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	17,  // 256: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	11,  // 257: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	108, // 258: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	83,  // 259: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	106, // 260: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	95,  // 261: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	129, // 262: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	130, // 263: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	133, // 264: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	135, // 265: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	137, // 266: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	67,  // 267: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	69,  // 268: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	81,  // 269: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	72,  // 270: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	114, // 271: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	116, // 272: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	140, // 273: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	142, // 274: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	144, // 275: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	150, // 276: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	152, // 277: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	162, // 278: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	144, // 279: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	144, // 280: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	167, // 281: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	169, // 282: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	170, // 283: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	173, // 284: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	173, // 285: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	218, // [218:286] is the sub-list for method output_type
-	150, // [150:218] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	15,  // 0: fermata.v1.MeasureStorageReply.nodes:type_name -> fermata.v1.StorageProbe
+	16,  // 1: fermata.v1.StorageProbe.settings:type_name -> fermata.v1.NodeSettings
+	19,  // 2: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	91,  // 3: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	181, // 4: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	0,   // 5: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
+	30,  // 6: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	37,  // 7: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	38,  // 8: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	37,  // 9: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	41,  // 10: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	41,  // 11: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	2,   // 12: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
+	4,   // 13: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 14: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	95,  // 15: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	182, // 16: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 17: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 18: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
+	183, // 19: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	0,   // 20: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 21: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
+	102, // 22: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	60,  // 23: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	60,  // 24: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
+	67,  // 25: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	68,  // 26: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	5,   // 27: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	68,  // 28: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	78,  // 29: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	129, // 30: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	80,  // 31: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	81,  // 32: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	80,  // 33: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	82,  // 34: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	89,  // 35: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	91,  // 36: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	95,  // 37: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	98,  // 38: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	100, // 39: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	59,  // 40: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 41: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	92,  // 42: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	110, // 43: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	92,  // 44: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	39,  // 45: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 46: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	42,  // 47: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	19,  // 48: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	161, // 49: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 50: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	94,  // 51: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 52: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	30,  // 53: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	93,  // 54: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	184, // 55: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	185, // 56: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	96,  // 57: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 58: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	97,  // 59: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	99,  // 60: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	32,  // 61: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	31,  // 62: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	97,  // 63: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	101, // 64: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	92,  // 65: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	110, // 66: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	103, // 67: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	19,  // 68: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	186, // 69: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	162, // 70: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	104, // 71: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	105, // 72: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 73: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 74: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	108, // 75: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	109, // 76: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	106, // 77: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	102, // 78: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	117, // 79: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	64,  // 80: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	116, // 81: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	116, // 82: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	163, // 83: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	64,  // 84: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	117, // 85: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	117, // 86: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	80,  // 87: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	81,  // 88: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	120, // 89: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	82,  // 90: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	82,  // 91: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	117, // 92: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	121, // 93: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	130, // 94: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	131, // 95: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	129, // 96: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	128, // 97: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	19,  // 98: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	127, // 99: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	126, // 100: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	125, // 101: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	155, // 102: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	133, // 103: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	117, // 104: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	124, // 105: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	132, // 106: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	153, // 107: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	106, // 108: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	107, // 109: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 110: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 111: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 112: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	134, // 113: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	138, // 114: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	31,  // 115: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	117, // 116: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	117, // 117: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	92,  // 118: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	117, // 119: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	117, // 120: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	145, // 121: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 122: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 123: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	164, // 124: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	145, // 125: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	145, // 126: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	152, // 127: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	153, // 128: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	96,  // 129: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	155, // 130: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	129, // 131: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	154, // 132: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	138, // 133: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	145, // 134: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	145, // 135: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	187, // 136: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	188, // 137: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	163, // 138: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	166, // 139: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	165, // 140: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	168, // 141: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	170, // 142: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	167, // 143: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	152, // 144: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	167, // 145: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	166, // 146: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	171, // 147: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	171, // 148: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	167, // 149: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	163, // 150: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	177, // 151: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	25,  // 152: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	26,  // 153: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	28,  // 154: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	29,  // 155: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	33,  // 156: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	34,  // 157: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	36,  // 158: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	40,  // 159: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	43,  // 160: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	43,  // 161: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	44,  // 162: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	46,  // 163: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	48,  // 164: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	49,  // 165: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	50,  // 166: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	160, // 167: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	52,  // 168: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	53,  // 169: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	54,  // 170: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	56,  // 171: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	57,  // 172: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	58,  // 173: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	61,  // 174: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	63,  // 175: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	64,  // 176: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	65,  // 177: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	69,  // 178: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	71,  // 179: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	72,  // 180: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	73,  // 181: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	75,  // 182: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	87,  // 183: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	77,  // 184: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	83,  // 185: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	84,  // 186: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	85,  // 187: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	20,  // 188: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	21,  // 189: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	23,  // 190: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	17,  // 191: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 192: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 193: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	114, // 194: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	111, // 195: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	112, // 196: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	118, // 197: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	135, // 198: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	134, // 199: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	139, // 200: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	141, // 201: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	143, // 202: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	73,  // 203: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	75,  // 204: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	87,  // 205: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	77,  // 206: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 207: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	119, // 208: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	122, // 209: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	146, // 210: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	148, // 211: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	150, // 212: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	156, // 213: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	158, // 214: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	165, // 215: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	172, // 216: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	173, // 217: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	163, // 218: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	175, // 219: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	168, // 220: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	178, // 221: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	179, // 222: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	91,  // 223: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	27,  // 224: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	91,  // 225: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	90,  // 226: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	90,  // 227: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	35,  // 228: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	91,  // 229: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	91,  // 230: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	90,  // 231: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	68,  // 232: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	45,  // 233: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	47,  // 234: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	95,  // 235: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	90,  // 236: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	51,  // 237: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	90,  // 238: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	90,  // 239: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	90,  // 240: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	55,  // 241: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	102, // 242: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	102, // 243: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	90,  // 244: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	62,  // 245: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	64,  // 246: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	64,  // 247: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	66,  // 248: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	70,  // 249: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	68,  // 250: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	68,  // 251: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	74,  // 252: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	76,  // 253: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	88,  // 254: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	79,  // 255: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	82,  // 256: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	86,  // 257: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	86,  // 258: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	90,  // 259: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	22,  // 260: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	24,  // 261: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	18,  // 262: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 263: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 264: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	115, // 265: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	90,  // 266: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	113, // 267: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	102, // 268: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	136, // 269: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	137, // 270: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	140, // 271: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	142, // 272: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	144, // 273: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	74,  // 274: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	76,  // 275: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	88,  // 276: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	79,  // 277: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 278: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	121, // 279: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	123, // 280: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	147, // 281: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	149, // 282: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	151, // 283: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	157, // 284: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	159, // 285: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	169, // 286: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	151, // 287: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	151, // 288: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	174, // 289: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	176, // 290: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	177, // 291: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	180, // 292: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	180, // 293: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	223, // [223:294] is the sub-list for method output_type
+	152, // [152:223] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -14670,8 +15097,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[26].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[73].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[33].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[80].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -14684,7 +15111,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   172,
+			NumMessages:   179,
 			NumExtensions: 0,
 			NumServices:   6,
 		},

@@ -66,6 +66,8 @@ const (
 	Operator_EndAttempt_FullMethodName       = "/fermata.v1.Operator/EndAttempt"
 	Operator_EndJob_FullMethodName           = "/fermata.v1.Operator/EndJob"
 	Operator_Browse_FullMethodName           = "/fermata.v1.Operator/Browse"
+	Operator_HoldBench_FullMethodName        = "/fermata.v1.Operator/HoldBench"
+	Operator_MeasureStorage_FullMethodName   = "/fermata.v1.Operator/MeasureStorage"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -157,6 +159,11 @@ type OperatorClient interface {
 	// Browse answers one request of a browser for the web page. The page shows and does only what the caller could
 	// get with the other calls.
 	Browse(ctx context.Context, in *BrowseRequest, opts ...grpc.CallOption) (*BrowseReply, error)
+	// HoldBench answers once, and then lasts until the caller or the leader's term ends. Meanwhile other such calls fail
+	// with class busy. So a benchmark can tell whether the cluster of another one is still in use.
+	HoldBench(ctx context.Context, in *HoldBenchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HoldBenchReply], error)
+	// MeasureStorage has nodes write a file beside the repository's packs, all at once, and then read it, likewise.
+	MeasureStorage(ctx context.Context, in *MeasureStorageRequest, opts ...grpc.CallOption) (*MeasureStorageReply, error)
 }
 
 type operatorClient struct {
@@ -678,6 +685,35 @@ func (c *operatorClient) Browse(ctx context.Context, in *BrowseRequest, opts ...
 	return out, nil
 }
 
+func (c *operatorClient) HoldBench(ctx context.Context, in *HoldBenchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HoldBenchReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Operator_ServiceDesc.Streams[13], Operator_HoldBench_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[HoldBenchRequest, HoldBenchReply]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_HoldBenchClient = grpc.ServerStreamingClient[HoldBenchReply]
+
+func (c *operatorClient) MeasureStorage(ctx context.Context, in *MeasureStorageRequest, opts ...grpc.CallOption) (*MeasureStorageReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MeasureStorageReply)
+	err := c.cc.Invoke(ctx, Operator_MeasureStorage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -767,6 +803,11 @@ type OperatorServer interface {
 	// Browse answers one request of a browser for the web page. The page shows and does only what the caller could
 	// get with the other calls.
 	Browse(context.Context, *BrowseRequest) (*BrowseReply, error)
+	// HoldBench answers once, and then lasts until the caller or the leader's term ends. Meanwhile other such calls fail
+	// with class busy. So a benchmark can tell whether the cluster of another one is still in use.
+	HoldBench(*HoldBenchRequest, grpc.ServerStreamingServer[HoldBenchReply]) error
+	// MeasureStorage has nodes write a file beside the repository's packs, all at once, and then read it, likewise.
+	MeasureStorage(context.Context, *MeasureStorageRequest) (*MeasureStorageReply, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -896,6 +937,12 @@ func (UnimplementedOperatorServer) EndJob(context.Context, *EndJobRequest) (*End
 }
 func (UnimplementedOperatorServer) Browse(context.Context, *BrowseRequest) (*BrowseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Browse not implemented")
+}
+func (UnimplementedOperatorServer) HoldBench(*HoldBenchRequest, grpc.ServerStreamingServer[HoldBenchReply]) error {
+	return status.Error(codes.Unimplemented, "method HoldBench not implemented")
+}
+func (UnimplementedOperatorServer) MeasureStorage(context.Context, *MeasureStorageRequest) (*MeasureStorageReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method MeasureStorage not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -1543,6 +1590,35 @@ func _Operator_Browse_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_HoldBench_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(HoldBenchRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(OperatorServer).HoldBench(m, &grpc.GenericServerStream[HoldBenchRequest, HoldBenchReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Operator_HoldBenchServer = grpc.ServerStreamingServer[HoldBenchReply]
+
+func _Operator_MeasureStorage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MeasureStorageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).MeasureStorage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_MeasureStorage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).MeasureStorage(ctx, req.(*MeasureStorageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1658,6 +1734,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "Browse",
 			Handler:    _Operator_Browse_Handler,
 		},
+		{
+			MethodName: "MeasureStorage",
+			Handler:    _Operator_MeasureStorage_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -1724,6 +1804,11 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "BeginAttempt",
 			Handler:       _Operator_BeginAttempt_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "HoldBench",
+			Handler:       _Operator_HoldBench_Handler,
 			ServerStreams: true,
 		},
 	},
@@ -1931,6 +2016,7 @@ const (
 	Node_ReadScreen_FullMethodName    = "/fermata.v1.Node/ReadScreen"
 	Node_TraceFrames_FullMethodName   = "/fermata.v1.Node/TraceFrames"
 	Node_AttachGuest_FullMethodName   = "/fermata.v1.Node/AttachGuest"
+	Node_ProbeStorage_FullMethodName  = "/fermata.v1.Node/ProbeStorage"
 	Node_BeginFault_FullMethodName    = "/fermata.v1.Node/BeginFault"
 	Node_ReadFaults_FullMethodName    = "/fermata.v1.Node/ReadFaults"
 	Node_PrepareRound_FullMethodName  = "/fermata.v1.Node/PrepareRound"
@@ -1964,6 +2050,9 @@ type NodeClient interface {
 	TraceFrames(ctx context.Context, in *TraceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceChunk], error)
 	// AttachGuest is like Attach, for a guest on this node.
 	AttachGuest(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachRequest, AttachReply], error)
+	// ProbeStorage is this node's part of MeasureStorage. It answers each request with all that it has found so far. The
+	// file has no name, and goes with the call. A node runs one such call at a time.
+	ProbeStorage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ProbeStorageRequest, StorageProbe], error)
 	// BeginFault does this node's part of an injection, completely or not at all. It is idempotent by the ID.
 	BeginFault(ctx context.Context, in *BeginFaultRequest, opts ...grpc.CallOption) (*FaultState, error)
 	// ReadFaults undoes the faults that the request names, and returns all that the node has begun in the incarnation.
@@ -2127,6 +2216,19 @@ func (c *nodeClient) AttachGuest(ctx context.Context, opts ...grpc.CallOption) (
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_AttachGuestClient = grpc.BidiStreamingClient[AttachRequest, AttachReply]
 
+func (c *nodeClient) ProbeStorage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ProbeStorageRequest, StorageProbe], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_ProbeStorage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ProbeStorageRequest, StorageProbe]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ProbeStorageClient = grpc.BidiStreamingClient[ProbeStorageRequest, StorageProbe]
+
 func (c *nodeClient) BeginFault(ctx context.Context, in *BeginFaultRequest, opts ...grpc.CallOption) (*FaultState, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FaultState)
@@ -2169,7 +2271,7 @@ func (c *nodeClient) CutRound(ctx context.Context, in *CutRoundRequest, opts ...
 
 func (c *nodeClient) PersistRound(ctx context.Context, in *PersistRoundRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PersistRoundUpdate], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_PersistRound_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[6], Node_PersistRound_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -2230,6 +2332,9 @@ type NodeServer interface {
 	TraceFrames(*TraceRequest, grpc.ServerStreamingServer[TraceChunk]) error
 	// AttachGuest is like Attach, for a guest on this node.
 	AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error
+	// ProbeStorage is this node's part of MeasureStorage. It answers each request with all that it has found so far. The
+	// file has no name, and goes with the call. A node runs one such call at a time.
+	ProbeStorage(grpc.BidiStreamingServer[ProbeStorageRequest, StorageProbe]) error
 	// BeginFault does this node's part of an injection, completely or not at all. It is idempotent by the ID.
 	BeginFault(context.Context, *BeginFaultRequest) (*FaultState, error)
 	// ReadFaults undoes the faults that the request names, and returns all that the node has begun in the incarnation.
@@ -2283,6 +2388,9 @@ func (UnimplementedNodeServer) TraceFrames(*TraceRequest, grpc.ServerStreamingSe
 }
 func (UnimplementedNodeServer) AttachGuest(grpc.BidiStreamingServer[AttachRequest, AttachReply]) error {
 	return status.Error(codes.Unimplemented, "method AttachGuest not implemented")
+}
+func (UnimplementedNodeServer) ProbeStorage(grpc.BidiStreamingServer[ProbeStorageRequest, StorageProbe]) error {
+	return status.Error(codes.Unimplemented, "method ProbeStorage not implemented")
 }
 func (UnimplementedNodeServer) BeginFault(context.Context, *BeginFaultRequest) (*FaultState, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginFault not implemented")
@@ -2466,6 +2574,13 @@ func _Node_AttachGuest_Handler(srv interface{}, stream grpc.ServerStream) error 
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_AttachGuestServer = grpc.BidiStreamingServer[AttachRequest, AttachReply]
+
+func _Node_ProbeStorage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(NodeServer).ProbeStorage(&grpc.GenericServerStream[ProbeStorageRequest, StorageProbe]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ProbeStorageServer = grpc.BidiStreamingServer[ProbeStorageRequest, StorageProbe]
 
 func _Node_BeginFault_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BeginFaultRequest)
@@ -2662,6 +2777,12 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "AttachGuest",
 			Handler:       _Node_AttachGuest_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ProbeStorage",
+			Handler:       _Node_ProbeStorage_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

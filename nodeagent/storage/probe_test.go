@@ -1,0 +1,81 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+	"fermata/protocol/mustrun"
+)
+
+// probeIn returns a probe of 4 MiB. Unless fsType is empty, the packs are on a new file system.
+func probeIn(t *testing.T, fsType, options string) (_ Probe, packs string) {
+	dir := t.TempDir()
+	packs = filepath.Join(dir, "packs")
+	if err := os.Mkdir(packs, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if fsType != "" {
+		mustrun.Need(t, mustrun.Root)
+		if err := unix.Mount(fsType, packs, fsType, 0, options); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = unix.Unmount(packs, unix.MNT_DETACH) }) // or TempDir complains
+	}
+	return Probe{Dir: dir, Node: "n1", Bytes: 4 << 20, Written: func() error { return nil }}, packs
+}
+
+func wantEmpty(t *testing.T, dir string) {
+	t.Helper()
+	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
+		t.Errorf("left %v (%v)", names, err)
+	}
+}
+
+func TestProber_RunsAloneAndLeavesNoName(t *testing.T) {
+	probe, packs := probeIn(t, "", "")
+	if err := os.WriteFile(filepath.Join(packs, ".probe.n1"), nil, 0o600); err != nil { // as after a crash
+		t.Fatal(err)
+	}
+	var p Prober
+	var second error
+	probe.Written = func() error {
+		wantEmpty(t, packs)
+		second = p.Run(t.Context(), probe, &api.StorageProbe{})
+		return nil
+	}
+	found := &api.StorageProbe{}
+	if err := p.Run(t.Context(), probe, found); err != nil || found.WriteUs == 0 || found.ReadUs == 0 {
+		t.Errorf("found %v: %v", found, err)
+	}
+	if fault.ClassOf(second) != fault.Busy {
+		t.Errorf("a second probe: %v", second)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	probe.Written = func() error { cancel(); return nil }
+	found.Reset()
+	if err := p.Run(ctx, probe, found); !errors.Is(err, context.Canceled) || found.ReadUs != 0 {
+		t.Errorf("cancelled, found %v: %v", found, err)
+	}
+}
+
+func TestProber_GivesNoTimeWithoutDirectIOOrRoom(t *testing.T) {
+	for _, c := range []struct{ fsType, options, want string }{
+		{"ramfs", "", "refuses O_DIRECT"}, {"tmpfs", "size=6m", "more than half"},
+	} {
+		probe, packs := probeIn(t, c.fsType, c.options)
+		found := &api.StorageProbe{}
+		err := new(Prober).Run(t.Context(), probe, found)
+		if err == nil || !strings.Contains(err.Error(), c.want) || found.WriteUs != 0 {
+			t.Errorf("%s: found %v: %v", c.fsType, found, err)
+		}
+		wantEmpty(t, packs)
+	}
+}
