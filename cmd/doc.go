@@ -6,6 +6,7 @@
 //	cluster     clusters and checkpoints, through the coordinator
 //	node        nodes: lists, cordons, drains and shutdowns
 //	campaign    series of trials with faults, from one checkpoint
+//	bench       what checkpoints cost on a site
 //	repo        a repository, without a coordinator
 //	batch       batch jobs: hooks and job scripts
 //	machine     this machine and its certificates

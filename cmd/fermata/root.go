@@ -9,6 +9,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/batch"
+	"fermata/cmd/internal/bench"
 	"fermata/cmd/internal/campaign"
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/daemon"
@@ -136,7 +137,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op := &verb.Operator{Env: env}
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
-	inGroup(root, groupOperate, node.Command(op), campaign.Command(op))
+	inGroup(root, groupOperate, node.Command(op), campaign.Command(op), bench.Command(op))
 	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)

@@ -1,0 +1,175 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"fermata/cmd/internal/render"
+)
+
+// Advice is a conclusion from the figures.
+type Advice struct {
+	Setting string `json:"setting"` // the setting, key or flag that it is about
+	Text    string `json:"text"`
+}
+
+const (
+	// near is the share of a limit from which a rate counts as bound by it.
+	near = 0.7
+	// clearly is the factor from which a difference is worth another setting.
+	clearly = 1.25
+	// mtbf is the default time between failures of a schedule.
+	mtbf = 24 * time.Hour
+	// fastFabric is the MiB/s of 10 Gbit/s, less than most networks of clusters have.
+	fastFabric = 1190
+)
+
+// advise needs the figures without which a trial fails. The others may be missing.
+func advise(r *Report) []Advice {
+	a := adviser{Report: r, list: []Advice{}}
+	a.machines()
+	a.lostWork()
+	a.capture()
+	a.storing()
+	a.restarts()
+	a.fabric()
+	return a.list
+}
+
+type adviser struct {
+	*Report
+	list []Advice
+}
+
+func (a *adviser) say(setting, format string, args ...any) {
+	a.list = append(a.list, Advice{setting, fmt.Sprintf(format, args...)})
+}
+
+// first returns the first node for which a condition holds.
+func (a *adviser) first(holds func(Node) bool) (Node, bool) {
+	if i := slices.IndexFunc(a.Nodes, holds); i >= 0 {
+		return a.Nodes[i], true
+	}
+	return Node{}, false
+}
+
+// exceeds reports whether one figure is clearly above another, in enough rounds to tell.
+func exceeds(high, low Figure) bool {
+	return min(high.N, low.N) >= leastRounds && high.LowerQuartile > low.UpperQuartile &&
+		high.Median > clearly*math.Abs(low.Median)
+}
+
+func (a *adviser) machines() {
+	if n, ok := a.first(func(n Node) bool { return n.Accel != "kvm" }); ok {
+		a.say("accel", "%s emulates its guests, so pause, lost work and the fabric would differ under KVM. "+
+			"Run fermata doctor there.", n.Name)
+	}
+	if n, ok := a.first(func(n Node) bool { return n.Accel == "kvm" && n.HugePageBytes == 0 }); ok {
+		a.say("memory_dir", "it is not on hugetlbfs on %s. KVM guests on small pages fault once for each 4 KiB after "+
+			"a checkpoint, and so lose more work. Run fermata doctor there for what its kind of memory costs.", n.Name)
+	}
+	if a.NotLive != "" {
+		a.say("--mode", "memory was copied in the pause, which took %s ms; %s.", number(a.Pause.Median), a.NotLive)
+	}
+}
+
+func (a *adviser) lostWork() {
+	noise := max(math.Abs(a.Noise.LowerQuartile), math.Abs(a.Noise.UpperQuartile))
+	switch {
+	case a.Lost.N < leastRounds:
+		a.say("--rounds", "it takes %d rounds to tell lost work from noise.", leastRounds)
+		return
+	case a.Lost.Median <= 2*noise:
+		a.say("--size", "lost work is not clearly above the noise of %s ms. Raise --size, or use quieter nodes.",
+			number(noise))
+		return
+	}
+	// Young's interval, but a checkpoint cannot begin before the last one is durable.
+	lost := a.Lost.Median / 1e3
+	every := max(math.Sqrt(2*lost*mtbf.Seconds()), a.Durable.Median/1e3, 1)
+	a.say("every", "with one failure a day, checkpoint such guests about every %s, which costs %.2g %% of their work. "+
+		"With every: auto, the coordinator finds the interval of each cluster.",
+		time.Duration(every*float64(time.Second)).Round(time.Second), 100*lost/every)
+	if exceeds(a.Lost, a.StopLost) && a.Lost.Median-a.StopLost.Median > noise {
+		a.say("--mode", "guests that rewrite memory this fast lose %s ms with --mode stop, not %s. "+
+			"Use it if they can bear a pause of %s ms.",
+			number(a.StopLost.Median), number(a.Lost.Median), number(a.StopPause.Median))
+	}
+}
+
+func (a *adviser) capture() {
+	n := slices.MinFunc(a.Nodes, func(a, b Node) int { return cmp.Compare(a.CaptureBytes, b.CaptureBytes) })
+	if a.SizeBytes > n.CaptureBytes {
+		a.say("capture_mib", "it is %s on %s, less than the guest rewrites. Raise it, or give spill_mib room for the "+
+			"other %s on a fast local disk, or the guest waits for storage.",
+			render.Bytes(n.CaptureBytes), n.Name, render.Bytes(a.SizeBytes-n.CaptureBytes))
+		return
+	}
+	a.say("spill_mib", "guests on %s that rewrite more than %s (capture_mib) in a checkpoint need it, and state_dir on "+
+		"a local disk. Otherwise, at this rate of storing, they wait %.1f s for each further GiB.",
+		n.Name, render.Bytes(n.CaptureBytes), 1024*float64(len(a.Nodes))/a.bestRate())
+}
+
+func (a *adviser) bestRate() float64 { return max(a.StoreRate.Median, a.RestingStoreRate.Median) }
+
+func (a *adviser) storing() {
+	best := a.bestRate()
+	limited, isLimited := a.first(func(n Node) bool {
+		return n.WriteLimit > 0 && best/float64(len(a.Nodes)) >= near*float64(n.WriteLimit)/(1<<20)
+	})
+	switch {
+	case isLimited && exceeds(a.WriteRate, a.RestingStoreRate):
+		a.say("storage.mib_per_s", "it holds %s to %s/s, while the file system takes %s MiB/s from these nodes. "+
+			"Raise it if others can spare that.", limited.Name, render.Bytes(limited.WriteLimit), number(a.WriteRate.Median))
+	case isLimited:
+		a.say("storage.mib_per_s", "it holds %s to %s/s.", limited.Name, render.Bytes(limited.WriteLimit))
+	case a.WriteRate.N == 0:
+	case best >= near*a.WriteRate.Median:
+		setting, then := "transient", "schedule transient checkpoints"
+		if n, ok := a.first(func(n Node) bool { return !n.HasTier }); ok {
+			setting, then = "tier.dir", "give "+n.Name+" and its like a tier, for transient checkpoints"
+		}
+		a.say(setting, "storing reaches %.0f %% of a direct write, so the file system is the limit. To checkpoint more "+
+			"often, %s. storage.compression: zstd helps if your data compresses.", 100*best/a.WriteRate.Median, then)
+	default:
+		a.say("vcpus", "storing reaches only %.0f %% of a direct write, so faster storage would gain little. Leave the "+
+			"agent some processors, or raise --size to see whether fixed costs weigh here.", 100*best/a.WriteRate.Median)
+	}
+	if _, paces := a.first(func(n Node) bool { return !n.NoPacing }); paces && exceeds(a.RestingStoreRate, a.StoreRate) {
+		a.say("no_pacing", "storing is %.1f times as fast when the guests rest. If checkpoints must be durable sooner, "+
+			"try this setting, which makes guests answer more slowly.", a.RestingStoreRate.Median/a.StoreRate.Median)
+	}
+}
+
+func (a *adviser) restarts() {
+	n, cached := a.first(func(n Node) bool { return !n.Direct })
+	switch {
+	case cached:
+		a.say("storage.direct", "it is off on %s, so restarts have probably read its page cache. They will be slower "+
+			"on other nodes.", n.Name)
+	case a.ReadRate.N == 0:
+		a.say("storage.direct", "no direct read has worked, so restarts may have read the page cache, and be slower "+
+			"on other nodes.")
+	}
+	if exceeds(a.EagerRestart, a.Restart) {
+		a.say("--eager", "guests run after %s ms with it, and after %s ms without. Keep the default.",
+			number(a.EagerRestart.Median), number(a.Restart.Median))
+	}
+}
+
+func (a *adviser) fabric() {
+	if a.FabricRate.N == 0 || a.FabricRate.Median >= fastFabric {
+		return
+	}
+	const bridge = "put the guests on a bridge, whose frames in flight are not recorded"
+	if a.Nodes[0].FabricPlaintext {
+		a.say("bridge", "if a job needs more than %s MiB/s and your network has that, %s.",
+			number(a.FabricRate.Median), bridge)
+		return
+	}
+	a.say("fabric_plaintext", "if a job needs more than %s MiB/s and your network has that, turn this on where the "+
+		"network is trusted, or %s.", number(a.FabricRate.Median), bridge)
+}
