@@ -9,6 +9,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/vmm/qemu"
 )
 
 // ProbeStorage implements api.NodeServer.
@@ -24,6 +25,7 @@ func (s *nodeServer) ProbeStorage(stream grpc.BidiStreamingServer[api.ProbeStora
 	found := &api.StorageProbe{Node: cfg.Name, Settings: &api.NodeSettings{
 		CaptureBytes: uint64(cfg.CaptureBytes), WriteBytesPerSecond: uint64(cfg.Repository.WriteBytesPerSecond),
 		Direct: cfg.Repository.Direct, NoPacing: cfg.NoPacing, FabricPlaintext: cfg.Plaintext || cfg.FabricPlaintext,
+		Spills: s.agent.rounds.Budget.Spills(), TransparentHugePages: s.agent.keeper.AnonymousRAM && qemu.AnonymousIsHuge(),
 	}}
 	written := func() error {
 		if err := stream.Send(found); err != nil {

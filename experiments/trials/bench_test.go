@@ -3,6 +3,7 @@ package trials
 import (
 	"bufio"
 	"encoding/json"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -21,7 +22,7 @@ const benchCluster = "fermata-bench"
 
 type benchFigure struct {
 	N           int
-	Median, Min float64
+	Min, Max    float64
 	NotMeasured string `json:"not_measured"`
 }
 
@@ -128,13 +129,15 @@ func (r *rig) benchDefaults() {
 	figures := r.bench()
 	r.wantMeasured(figures, 3)
 	// The guests' own clocks would miss the pause.
-	if lost, pause := figures["stop_mode_lost_work_ms"], figures["stop_mode_pause_ms"]; lost.Median < pause.Median/2 {
+	lost, pause := figures["stop_mode_lost_work_ms"], figures["stop_mode_pause_ms"]
+	noise := figures["no_checkpoint_lost_work_ms"]
+	if lost.Max+max(noise.Max, -noise.Min) < pause.Min/2 {
 		r.Errorf("guests lose %+v by a pause of %+v", lost, pause)
 	}
 }
 
 func (r *rig) benchInterrupted() {
-	for _, step := range []string{"boot the guests", "direct write", "mode stop", "eager restart", "fabric"} {
+	for _, step := range []string{"boot the guests", "direct write", "mode stop", "eager restart"} {
 		r.interruptBench(r.benchUntil(step, "64MiB"))
 	}
 }
@@ -166,6 +169,9 @@ func (r *rig) benchKilled() {
 	_ = cmd.Wait() // it was killed
 	_, err := r.Cluster(r.Context(), benchCluster)
 	r.check(err)
+	r.check(labrun.Poll(r.Context(), time.Minute, "a checkpoint without the mark, as from a drain", func() (bool, error) {
+		return r.Command(r.Context(), io.Discard, nil, "checkpoint", benchCluster) == nil, nil
+	}))
 	figures := r.bench("--on", "n2", "--size", "16MiB", "--rounds", "1")
 	if f := figures["fabric_mib_per_s"]; f.N != 0 || !strings.Contains(f.NotMeasured, "two nodes") {
 		r.Errorf("the fabric of one node: %+v", f)

@@ -25,6 +25,9 @@ func (b *Budget) SpillTo(disk *spill.Disk) {
 	b.spiller = &spiller{budget: b, disk: disk, slabs: map[*Snapshot][]chunkRef{}}
 }
 
+// Spills reports whether there is a disk for pre-images that is in working order.
+func (b *Budget) Spills() bool { return b.spiller.ready() }
+
 // spiller serves all cuts of a node, because one guest may have the memory for which another waits. The methods of a
 // nil spiller spill nothing.
 //

@@ -23,6 +23,9 @@ import (
 // probeStreams is how many reads or writes of a probe run at a time: as many as for a pack.
 const probeStreams = 4
 
+// probeDir lies beside the directories of packs. A file there would fail every listing of packs, in all releases.
+const probeDir = "probe"
+
 // Prober times plain writes and reads of the repository's file system. The zero value is ready.
 type Prober struct {
 	running atomic.Bool
@@ -57,7 +60,7 @@ func (p *Prober) Run(ctx context.Context, probe Probe, found *api.StorageProbe) 
 		return fault.New(fault.NoSpace, "%s would take more than half of the %s that are free",
 			text.Bytes(probe.Bytes), text.Bytes(found.FreeBytes))
 	}
-	f, err := createDirect(filepath.Join(dir, ".probe."+probe.Node))
+	f, err := createDirect(filepath.Join(dir, probeDir, probe.Node))
 	if err != nil {
 		return err
 	}
@@ -110,6 +113,9 @@ func (p *Prober) Run(ctx context.Context, probe Probe, found *api.StorageProbe) 
 // createDirect creates a file that bypasses the page cache, and removes its name. If the process dies in between, the
 // next call removes the empty file. Network file systems lack O_TMPFILE.
 func createDirect(path string) (*os.File, error) {
+	if err := os.Mkdir(filepath.Dir(path), 0o750); err != nil && !errors.Is(err, fs.ErrExist) { // as for packs
+		return nil, err
+	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -34,16 +35,14 @@ func probeIn(t *testing.T, fsType, options string) (_ Probe, packs string) {
 
 func wantEmpty(t *testing.T, dir string) {
 	t.Helper()
-	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
-		t.Errorf("left %v (%v)", names, err)
+	if names, _ := filepath.Glob(filepath.Join(dir, "*", "*")); len(names) > 0 {
+		t.Errorf("left %v", names)
 	}
 }
 
 func TestProber_RunsAloneAndLeavesNoName(t *testing.T) {
 	probe, packs := probeIn(t, "", "")
-	if err := os.WriteFile(filepath.Join(packs, ".probe.n1"), nil, 0o600); err != nil { // as after a crash
-		t.Fatal(err)
-	}
+	leaveFile(t, probe)
 	var p Prober
 	var second error
 	probe.Written = func() error {
@@ -77,5 +76,26 @@ func TestProber_GivesNoTimeWithoutDirectIOOrRoom(t *testing.T) {
 			t.Errorf("%s: found %v: %v", c.fsType, found, err)
 		}
 		wantEmpty(t, packs)
+	}
+}
+
+// leaveFile leaves what a probe does whose agent dies.
+func leaveFile(t *testing.T, probe Probe) {
+	t.Helper()
+	err := new(Prober).Run(t.Context(), probe, &api.StorageProbe{})
+	if err := errors.Join(err, os.WriteFile(filepath.Join(probe.Dir, "packs", probeDir, "n1"), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestProber_LeavesNothingThatFailsACheckpoint(t *testing.T) {
+	cfg := repository.Config{Dir: t.TempDir()}
+	repo, err := repository.Create(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaveFile(t, Probe{Dir: cfg.Dir, Node: "n1", Bytes: 2 << 20, Written: func() error { return nil }})
+	if err := repo.Refresh(t.Context()); err != nil {
+		t.Error(err)
 	}
 }

@@ -880,14 +880,16 @@ func (x *StorageProbe) GetSettings() *NodeSettings {
 
 // NodeSettings has those settings of an agent on which the cost of a checkpoint depends.
 type NodeSettings struct {
-	state               protoimpl.MessageState `protogen:"open.v1"`
-	CaptureBytes        uint64                 `protobuf:"varint,1,opt,name=capture_bytes,json=captureBytes,proto3" json:"capture_bytes,omitempty"`
-	WriteBytesPerSecond uint64                 `protobuf:"varint,2,opt,name=write_bytes_per_second,json=writeBytesPerSecond,proto3" json:"write_bytes_per_second,omitempty"` // 0: no limit
-	Direct              bool                   `protobuf:"varint,3,opt,name=direct,proto3" json:"direct,omitempty"`
-	NoPacing            bool                   `protobuf:"varint,4,opt,name=no_pacing,json=noPacing,proto3" json:"no_pacing,omitempty"`
-	FabricPlaintext     bool                   `protobuf:"varint,5,opt,name=fabric_plaintext,json=fabricPlaintext,proto3" json:"fabric_plaintext,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	CaptureBytes         uint64                 `protobuf:"varint,1,opt,name=capture_bytes,json=captureBytes,proto3" json:"capture_bytes,omitempty"`
+	WriteBytesPerSecond  uint64                 `protobuf:"varint,2,opt,name=write_bytes_per_second,json=writeBytesPerSecond,proto3" json:"write_bytes_per_second,omitempty"` // 0: no limit
+	Direct               bool                   `protobuf:"varint,3,opt,name=direct,proto3" json:"direct,omitempty"`
+	NoPacing             bool                   `protobuf:"varint,4,opt,name=no_pacing,json=noPacing,proto3" json:"no_pacing,omitempty"`
+	FabricPlaintext      bool                   `protobuf:"varint,5,opt,name=fabric_plaintext,json=fabricPlaintext,proto3" json:"fabric_plaintext,omitempty"`
+	Spills               bool                   `protobuf:"varint,6,opt,name=spills,proto3" json:"spills,omitempty"`                                                           // what exceeds capture_bytes goes to a local disk
+	TransparentHugePages bool                   `protobuf:"varint,7,opt,name=transparent_huge_pages,json=transparentHugePages,proto3" json:"transparent_huge_pages,omitempty"` // guests have them, and keep them
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *NodeSettings) Reset() {
@@ -951,6 +953,20 @@ func (x *NodeSettings) GetNoPacing() bool {
 func (x *NodeSettings) GetFabricPlaintext() bool {
 	if x != nil {
 		return x.FabricPlaintext
+	}
+	return false
+}
+
+func (x *NodeSettings) GetSpills() bool {
+	if x != nil {
+		return x.Spills
+	}
+	return false
+}
+
+func (x *NodeSettings) GetTransparentHugePages() bool {
+	if x != nil {
+		return x.TransparentHugePages
 	}
 	return false
 }
@@ -13336,13 +13352,15 @@ const file_fermata_proto_rawDesc = "" +
 	"size_bytes\x18\x05 \x01(\x04R\tsizeBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\x124\n" +
-	"\bsettings\x18\a \x01(\v2\x18.fermata.v1.NodeSettingsR\bsettings\"\xc8\x01\n" +
+	"\bsettings\x18\a \x01(\v2\x18.fermata.v1.NodeSettingsR\bsettings\"\x96\x02\n" +
 	"\fNodeSettings\x12#\n" +
 	"\rcapture_bytes\x18\x01 \x01(\x04R\fcaptureBytes\x123\n" +
 	"\x16write_bytes_per_second\x18\x02 \x01(\x04R\x13writeBytesPerSecond\x12\x16\n" +
 	"\x06direct\x18\x03 \x01(\bR\x06direct\x12\x1b\n" +
 	"\tno_pacing\x18\x04 \x01(\bR\bnoPacing\x12)\n" +
-	"\x10fabric_plaintext\x18\x05 \x01(\bR\x0ffabricPlaintext\"K\n" +
+	"\x10fabric_plaintext\x18\x05 \x01(\bR\x0ffabricPlaintext\x12\x16\n" +
+	"\x06spills\x18\x06 \x01(\bR\x06spills\x124\n" +
+	"\x16transparent_huge_pages\x18\a \x01(\bR\x14transparentHugePages\"K\n" +
 	"\rBrowseRequest\x12\x12\n" +
 	"\x04page\x18\x01 \x01(\tR\x04page\x12\x12\n" +
 	"\x04form\x18\x02 \x01(\fR\x04form\x12\x12\n" +

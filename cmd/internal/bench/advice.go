@@ -67,9 +67,10 @@ func (a *adviser) machines() {
 		a.say("accel", "%s emulates its guests, so pause, lost work and the fabric would differ under KVM. "+
 			"Run fermata doctor there.", n.Name)
 	}
-	if n, ok := a.first(func(n Node) bool { return n.Accel == "kvm" && n.HugePageBytes == 0 }); ok {
-		a.say("memory_dir", "it is not on hugetlbfs on %s. KVM guests on small pages fault once for each 4 KiB after "+
-			"a checkpoint, and so lose more work. Run fermata doctor there for what its kind of memory costs.", n.Name)
+	small := func(n Node) bool { return n.Accel == "kvm" && n.HugePageBytes == 0 && !n.TransparentHugePages }
+	if n, ok := a.first(small); ok {
+		a.say("guest_memory", "guests on %s have small pages, so they fault once for each 4 KiB after a checkpoint. "+
+			"huge avoids that; fermata doctor says there what it gives up.", n.Name)
 	}
 	if a.NotLive != "" {
 		a.say("--mode", "memory was copied in the pause, which took %s ms; %s.", number(a.Pause.Median), a.NotLive)
@@ -103,14 +104,14 @@ func (a *adviser) lostWork() {
 func (a *adviser) capture() {
 	n := slices.MinFunc(a.Nodes, func(a, b Node) int { return cmp.Compare(a.CaptureBytes, b.CaptureBytes) })
 	if a.SizeBytes > n.CaptureBytes {
-		a.say("capture_mib", "it is %s on %s, less than the guest rewrites. Raise it, or give spill_mib room for the "+
-			"other %s on a fast local disk, or the guest waits for storage.",
-			render.Bytes(n.CaptureBytes), n.Name, render.Bytes(a.SizeBytes-n.CaptureBytes))
-		return
+		a.say("capture_mib", "it is %s on %s, less than the guest rewrites. Raise it, or the guest waits until the "+
+			"other %s are on a disk.", render.Bytes(n.CaptureBytes), n.Name, render.Bytes(a.SizeBytes-n.CaptureBytes))
 	}
-	a.say("spill_mib", "guests on %s that rewrite more than %s (capture_mib) in a checkpoint need it, and state_dir on "+
-		"a local disk. Otherwise, at this rate of storing, they wait %.1f s for each further GiB.",
-		n.Name, render.Bytes(n.CaptureBytes), 1024*float64(len(a.Nodes))/a.bestRate())
+	if n, ok := a.first(func(n Node) bool { return !n.Spills }); ok {
+		a.say("spill_dir", "%s does not spill, so guests that rewrite more than %s (capture_mib) in a checkpoint wait "+
+			"%.1f s for each further GiB. Give it a local disk, and do not set no_spill.",
+			n.Name, render.Bytes(n.CaptureBytes), 1024*float64(len(a.Nodes))/a.bestRate())
+	}
 }
 
 func (a *adviser) bestRate() float64 { return max(a.StoreRate.Median, a.RestingStoreRate.Median) }

@@ -144,28 +144,30 @@ func TestAdvise_FollowsTheFigures(t *testing.T) {
 		want, says string
 		change     func(*Report, *Node)
 	}{
-		{"every spill_mib transient", "every 6m56s", func(*Report, *Node) {}},
-		{"accel every spill_mib transient", "n1 emulates", func(_ *Report, n *Node) { n.Accel = "tcg" }},
-		{"memory_dir every spill_mib transient", "doctor", func(_ *Report, n *Node) { n.HugePageBytes = 0 }},
-		{"--size spill_mib transient", "noise of 603 ms", func(r *Report, _ *Node) { r.Noise = about(-600) }},
-		{"--rounds spill_mib transient", "wait 1.0 s", func(r *Report, _ *Node) { r.Lost = figure(1000) }},
-		{"every --mode spill_mib transient", "lose 400 ms", func(r *Report, _ *Node) { r.StopLost = about(400) }},
-		{"every spill_mib transient", "", func(r *Report, _ *Node) { r.StopLost = figure(300, 400, 2000) }},
-		{"every spill_mib transient", "", func(r *Report, _ *Node) { r.StopLost.giveUp("no room") }},
-		{"every spill_mib transient", "", func(r *Report, _ *Node) { r.StopLost, r.Noise = about(700), about(400) }},
+		{"every transient", "every 6m56s", func(*Report, *Node) {}},
+		{"accel every transient", "n1 emulates", func(_ *Report, n *Node) { n.Accel = "tcg" }},
+		{"guest_memory every transient", "doctor", func(_ *Report, n *Node) { n.HugePageBytes = 0 }},
+		{"every transient", "", func(_ *Report, n *Node) { n.HugePageBytes, n.TransparentHugePages = 0, true }},
+		{"every spill_dir transient", "wait 1.0 s", func(_ *Report, n *Node) { n.Spills = false }},
+		{"--size transient", "noise of 603 ms", func(r *Report, _ *Node) { r.Noise = about(-600) }},
+		{"--rounds transient", "", func(r *Report, _ *Node) { r.Lost = figure(1000) }},
+		{"every --mode transient", "lose 400 ms", func(r *Report, _ *Node) { r.StopLost = about(400) }},
+		{"every transient", "", func(r *Report, _ *Node) { r.StopLost = figure(300, 400, 2000) }},
+		{"every transient", "", func(r *Report, _ *Node) { r.StopLost.giveUp("no room") }},
+		{"every transient", "", func(r *Report, _ *Node) { r.StopLost, r.Noise = about(700), about(400) }},
 		{"every capture_mib transient", "other 384 MiB", func(_ *Report, n *Node) { n.CaptureBytes = 128 << 20 }},
-		{"every spill_mib tier.dir", "83 %", func(_ *Report, n *Node) { n.HasTier = false }},
-		{"every spill_mib vcpus", "only 25 %", func(r *Report, _ *Node) { r.WriteRate = about(4000) }},
-		{"every spill_mib storage.mib_per_s", "takes 4000", func(r *Report, n *Node) {
+		{"every tier.dir", "83 %", func(_ *Report, n *Node) { n.HasTier = false }},
+		{"every vcpus", "only 25 %", func(r *Report, _ *Node) { r.WriteRate = about(4000) }},
+		{"every storage.mib_per_s", "takes 4000", func(r *Report, n *Node) {
 			r.WriteRate, n.WriteLimit = about(4000), 1<<30
 		}},
-		{"every spill_mib transient no_pacing", "2.0 times", func(r *Report, _ *Node) { r.StoreRate = about(500) }},
-		{"every spill_mib storage.direct", "page cache", func(r *Report, _ *Node) {
+		{"every transient no_pacing", "2.0 times", func(r *Report, _ *Node) { r.StoreRate = about(500) }},
+		{"every storage.direct", "page cache", func(r *Report, _ *Node) {
 			r.WriteRate.giveUp("no O_DIRECT")
 			r.ReadRate.giveUp("no O_DIRECT")
 		}},
-		{"every spill_mib transient --eager", "after 300 ms", func(r *Report, _ *Node) { r.Restart = about(300) }},
-		{"every spill_mib transient fabric_plaintext", "200 MiB/s", func(r *Report, _ *Node) {
+		{"every transient --eager", "after 300 ms", func(r *Report, _ *Node) { r.Restart = about(300) }},
+		{"every transient fabric_plaintext", "200 MiB/s", func(r *Report, _ *Node) {
 			r.FabricRate = about(200)
 		}},
 	} {
@@ -174,7 +176,7 @@ func TestAdvise_FollowsTheFigures(t *testing.T) {
 			Durable: about(500), StoreRate: about(1000), RestingStoreRate: about(1000), WriteRate: about(1200),
 			ReadRate: about(1200), Restart: about(900), EagerRestart: about(900), FabricRate: about(2000),
 			Nodes: []Node{{Name: "n1", Accel: "kvm", HugePageBytes: 2 << 20, CaptureBytes: 1 << 30, Direct: true,
-				HasTier: true}},
+				HasTier: true, Spills: true}},
 		}
 		c.change(r, &r.Nodes[0])
 		var settings []string

@@ -88,7 +88,7 @@ func remove(ctx context.Context, op api.OperatorClient) (Cleaned, error) {
 		if err != nil || c == nil || !isOurs(c) {
 			return err
 		}
-		if err = takeDown(ctx, op); err == nil {
+		if err = takeDown(ctx, op, c); err == nil {
 			done.Removed = append(done.Removed, clusterName)
 		}
 		return err
@@ -109,7 +109,9 @@ func remove(ctx context.Context, op api.OperatorClient) (Cleaned, error) {
 	return done, err
 }
 
-func takeDown(ctx context.Context, op api.OperatorClient) error {
+// takeDown also deletes the checkpoints that others have taken of the cluster, as the drain of a node does. Only the
+// cluster's record shows that they are ours.
+func takeDown(ctx context.Context, op api.OperatorClient, c *api.Cluster) error {
 	p, err := teardown.New(ctx, op, teardown.Request{Cluster: clusterName})
 	if err != nil {
 		return err
@@ -117,10 +119,21 @@ func takeDown(ctx context.Context, op api.OperatorClient) error {
 	_, err = p.Execute(ctx, teardown.Steps{
 		Stop: func(ctx context.Context) error { return stop(ctx, op) },
 		Delete: func(ctx context.Context, _ bool) ([]string, error) {
-			_, err := op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: clusterName})
+			_, checkpoints, err := find(ctx, op)
+			for _, taken := range checkpoints {
+				if err == nil && taken.GetLabel() != mark && taken.GetCreatedUnixNs() >= c.GetCreatedUnixNs() {
+					err = deleteCheckpoint(ctx, op, taken.GetId())
+				}
+			}
+			if err == nil {
+				_, err = op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: clusterName})
+			}
 			return nil, err
 		},
 	})
+	if fault.ClassOf(err) == fault.Unavailable {
+		return fault.WithHint(err, "if a node is gone, run fermata down "+clusterName+" --force --delete-checkpoints")
+	}
 	return err
 }
 
@@ -129,8 +142,9 @@ func stop(ctx context.Context, op api.OperatorClient) error {
 	return err
 }
 
+// deleteCheckpoint outlasts an interrupt, which would end its sweep.
 func deleteCheckpoint(ctx context.Context, op api.OperatorClient, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, cleanBudget)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanBudget)
 	defer cancel()
 	err := whileBusy(ctx, func() error {
 		_, err := op.DeleteCheckpoint(ctx, &api.DeleteCheckpointRequest{Id: id})

@@ -15,9 +15,9 @@ import (
 	"fermata/protocol/text"
 )
 
-// copies is how often the guests' data is in the repository at most: the newest checkpoint of one round and two of the
-// next, and one more for what is freed late.
-const copies = 4
+// mostCopies is how often the guests' data is in the repository at most: the newest checkpoint of one round and two of
+// the next, and one more for what is freed late.
+const mostCopies = 4
 
 // plan is a benchmark for which there is room.
 type plan struct {
@@ -41,17 +41,20 @@ func newPlan(ctx context.Context, op api.OperatorClient, o options) (*plan, erro
 		return nil, err
 	}
 	p.disturbs = disturbance(list.GetNodes(), p.nodes)
+	p.settings, err = p.lookAtStorage(ctx, op, mostCopies)
+	return p, err
+}
+
+// lookAtStorage returns the settings of the nodes, unless the repository lacks room for so many copies of the data.
+func (p *plan) lookAtStorage(
+	ctx context.Context, op api.OperatorClient, copies uint64,
+) (settings []*api.NodeSettings, _ error) {
 	probes, err := op.MeasureStorage(ctx, &api.MeasureStorageRequest{Nodes: p.names()})
-	if err != nil {
-		return nil, err
-	}
 	for _, probe := range probes.GetNodes() {
-		p.settings = append(p.settings, probe.GetSettings())
-		if err := checkRoom(probe, copies*o.bytes()*uint64(len(p.nodes))); err != nil {
-			return nil, err
-		}
+		settings = append(settings, probe.GetSettings())
+		err = cmp.Or(err, checkRoom(probe, copies*p.bytes()*uint64(len(p.nodes))))
 	}
-	return p, nil
+	return settings, err
 }
 
 func (p *plan) names() (names []string) {

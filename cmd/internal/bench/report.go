@@ -42,20 +42,22 @@ type Report struct {
 
 // Node describes a node of the benchmark.
 type Node struct {
-	Name            string `json:"name"`
-	Accel           string `json:"accel"`
-	CPUs            uint32 `json:"cpus"`
-	Version         string `json:"version"`
-	QEMUVersion     string `json:"qemu_version"`
-	Kernel          string `json:"kernel"`
-	Shared          bool   `json:"shared"` // it had other guests, or jobs
-	HasTier         bool   `json:"has_tier"`
-	HugePageBytes   uint64 `json:"huge_page_bytes"` // of memory_dir
-	CaptureBytes    uint64 `json:"capture_bytes"`
-	WriteLimit      uint64 `json:"storage_bytes_per_s"` // 0: none
-	Direct          bool   `json:"storage_direct"`
-	NoPacing        bool   `json:"no_pacing"`
-	FabricPlaintext bool   `json:"fabric_plaintext"`
+	Name                 string `json:"name"`
+	Accel                string `json:"accel"`
+	CPUs                 uint32 `json:"cpus"`
+	Version              string `json:"version"`
+	QEMUVersion          string `json:"qemu_version"`
+	Kernel               string `json:"kernel"`
+	Shared               bool   `json:"shared"` // it had other guests, or jobs
+	HasTier              bool   `json:"has_tier"`
+	HugePageBytes        uint64 `json:"huge_page_bytes"` // of memory_dir
+	CaptureBytes         uint64 `json:"capture_bytes"`
+	TransparentHugePages bool   `json:"transparent_huge_pages"`
+	Spills               bool   `json:"spills"`
+	WriteLimit           uint64 `json:"storage_bytes_per_s"` // 0: none
+	Direct               bool   `json:"storage_direct"`
+	NoPacing             bool   `json:"no_pacing"`
+	FabricPlaintext      bool   `json:"fabric_plaintext"`
 }
 
 func newReport(p *plan) *Report {
@@ -68,6 +70,7 @@ func newReport(p *plan) *Report {
 			HasTier: n.GetTier().GetSizeBytes() > 0, HugePageBytes: n.GetHugePageBytes(),
 			CaptureBytes: s.GetCaptureBytes(), WriteLimit: s.GetWriteBytesPerSecond(), Direct: s.GetDirect(),
 			NoPacing: s.GetNoPacing(), FabricPlaintext: s.GetFabricPlaintext(),
+			Spills: s.GetSpills(), TransparentHugePages: s.GetTransparentHugePages(),
 		})
 	}
 	return r

@@ -191,7 +191,9 @@ func (t *trial) prune(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	// Their data stays for as long as a round of another cluster lasts. Two more checkpoints may follow.
+	_, err := t.lookAtStorage(ctx, t.op, 2)
+	return err
 }
 
 // checkpointRound measures the file system while the guests rest, and then what checkpoints take from their work.

@@ -69,10 +69,15 @@ func (t *turn) cleanUp(ctx context.Context, op api.OperatorClient) (err error) {
 		_, err = remove(ctx, op)
 	}
 	if err != nil && t.ctx.Err() != nil {
-		if t, err = takeTurn(ctx, op); err == nil {
+		_ = wait.Until(ctx, time.Second, func() (bool, error) { // err is the better reason
+			if t, err = takeTurn(ctx, op); err != nil { // the coordinator may be restarting
+				class := fault.ClassOf(err)
+				return class != fault.Unavailable && class != fault.Unknown && class != fault.Stale, nil
+			}
 			defer t.end()
 			_, err = remove(ctx, op)
-		}
+			return err == nil || t.ctx.Err() == nil, nil
+		})
 	}
 	if err != nil {
 		return fault.WithHint(fmt.Errorf("remove cluster %s and its checkpoints: %w", clusterName, err),
