@@ -2,6 +2,9 @@
 // TCP connection, and the time of the demo's MPI job. It compares guests on the two nodes of a lab with plain QEMU on
 // TAP devices and one Linux bridge, whose cards have all offloads.
 //
+// Arms with bare guests show the limit of the network itself, and the processor time of the data planes. Further arms
+// run another binary of Fermata, in a lab of its own.
+//
 // Each round boots the guests of all arms, one arm after the other and in random order.
 package main
 
@@ -13,12 +16,11 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"fermata/experiments/guests"
+	"fermata/experiments/internal/bare"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -27,12 +29,8 @@ const name = "tcp"
 
 func main() { os.Exit(result.Main(name, run)) }
 
-// The arms that have a name. Any other arm is a number: the MTU of a network of the fabric.
-const (
-	armTaps    = "taps"    // plain QEMU
-	armDefault = "default" // a network without settings
-	armBridged = "bridged" // a network that is a bridge; all guests are on one node, as in armTaps
-)
+// baseline is the commit that the goals for the data plane refer to.
+const baseline = "78b78aa6"
 
 type options struct {
 	arms                 []string
@@ -40,14 +38,16 @@ type options struct {
 	length               time.Duration
 	json                 bool
 	scratch, guestDir    string
-	fermata              string
+	fermata, other       string
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "run one short round: shows that the experiment works, but measures nothing")
-	arms := fs.String("arms", "taps,default,1500,bridged", "`list` of taps, default, bridged, and MTUs")
+	arms := fs.String("arms", "taps,default,1500,bridged,bare-taps,bare-default,other-bare-default",
+		"`list` of taps, default, bridged, and MTUs. With bare- before one, the guests touch no payload. "+
+			"With other- before all that, the binary is that of -other")
 	fs.IntVar(&o.n, "n", 3, "number of rounds")
 	fs.IntVar(&o.times, "times", 2, "measurements of TCP in each round")
 	fs.DurationVar(&o.length, "length", time.Second, "duration of each stream")
@@ -55,6 +55,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for the lab")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` of the guests' image")
 	fs.StringVar(&o.fermata, "fermata", "", "absolute `path` of the binary to measure (default: build one)")
+	fs.StringVar(&o.other, "other", "", "absolute `path` of the binary to compare with (default: build "+baseline+")")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		o.arms = strings.Split(*arms, ",")
 		if *quick {
@@ -62,9 +63,11 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		var errs []error
 		for _, a := range o.arms {
-			if _, err := strconv.ParseUint(a, 10, 16); err != nil && a != armTaps && a != armDefault && a != armBridged {
-				errs = append(errs, fmt.Errorf("-arms: %q is neither taps, default, bridged nor an MTU", a))
-			}
+			_, err := parseArm(a)
+			errs = append(errs, err)
+		}
+		if o.length > bare.MaxLength {
+			errs = append(errs, fmt.Errorf("want at most %s for -length", bare.MaxLength))
 		}
 		if o.n < 1 || o.times < 1 || o.iterations < 0 || o.length < time.Millisecond {
 			errs = append(errs, errors.New("want at least 1 for -n and -times, 0 for -iterations, and 1ms for -length"))
@@ -74,23 +77,14 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	return o, err
 }
 
-// app returns the guests of an arm.
-func (o options) app(arm string) guests.Cluster {
-	app := guests.Cluster{Count: 2, Tick: time.Hour}
-	app.Kernel = fmt.Sprintf("fermata.flow=%d,%d", o.times, o.length.Milliseconds())
-	if o.iterations > 0 && (arm == armTaps || arm == armDefault) {
-		app.Count, app.Work, app.MPI = 4, guests.RunMPI, guests.DemoMPI()
-		app.MPI.Iterations = o.iterations
-	}
-	return app
-}
-
 // row holds the measurements of one arm.
 type row struct {
 	Arm         string        `json:"arm"`
 	MBPerS      result.Sample `json:"mb_per_s"`
 	RoundTripUS result.Sample `json:"round_trip_us"`
 	MPIS        result.Sample `json:"mpi_s,omitempty"` // four guests, without the start of the ranks
+	// PlaneSPerGB is the processor time of both data planes for the streams of bare guests, once for each round.
+	PlaneSPerGB result.Sample `json:"data_plane_s_per_gb,omitempty"`
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
@@ -98,28 +92,23 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	if err != nil {
 		return err
 	}
-	doc, err := labrun.Begin[row](ctx, name, o.guestDir, "unshare", "ip")
+	doc, err := labrun.Begin[row](ctx, name, o.guestDir, "unshare", "ip", bare.Compiler)
 	if err != nil {
 		return err
 	}
 	note := result.Notes(stderr)
-	lab, err := labrun.NewScratchOf(ctx, o.scratch, name, 2, func(l *labrun.Lab) {
-		l.Args = append(l.Args, "--bridge", bridgeName)
-		if o.fermata != "" {
-			l.Fermata = o.fermata
-		}
-	})
-	if err != nil {
+	b := bench{options: o}
+	defer func() { err = errors.Join(err, b.end()) }()
+	if err := b.start(ctx); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, lab.End()) }()
 	for _, arm := range o.arms {
 		doc.Rows = append(doc.Rows, row{Arm: arm})
 	}
 	for round := range o.n {
 		for _, i := range rand.Perm(len(doc.Rows)) {
 			r := &doc.Rows[i]
-			if err := measure(ctx, o, lab, r); err != nil {
+			if err := b.measure(ctx, r); err != nil {
 				return fmt.Errorf("arm %s: %w", r.Arm, err)
 			}
 			note("round %d of %d, %s: %s MB/s, %s µs", round+1, o.n, r.Arm, r.MBPerS, r.RoundTripUS)
@@ -129,58 +118,25 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return doc.Print(stdout, o.json, columns())
 }
 
-// roundBudget limits the time from the boot of an arm's guests to their last result.
-const roundBudget = 10 * time.Minute
-
-// measure boots the guests of an arm, and adds what the first one reports to r.
-func measure(ctx context.Context, o options, lab *labrun.Scratch, r *row) (err error) {
-	app, boot := o.app(r.Arm), bootInLab
-	if r.Arm == armTaps {
-		boot = bootOnTaps
+func goals(rows []row) (all []result.Goal) {
+	byArm := map[string]row{}
+	for _, r := range rows {
+		byArm[r.Arm] = r
 	}
-	running, err := boot(ctx, lab, o.guestDir, r.Arm, app)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, running.end()) }()
-	var got row
-	err = labrun.Poll(ctx, roundBudget, "the guests' results", func() (bool, error) {
-		console, err := running.console()
-		got = resultsOn(console)
-		return len(got.MBPerS) == o.times && (app.Work == guests.Idle || len(got.MPIS) > 0), err
-	})
-	r.MBPerS, r.RoundTripUS = append(r.MBPerS, got.MBPerS...), append(r.RoundTripUS, got.RoundTripUS...)
-	r.MPIS = append(r.MPIS, got.MPIS...)
-	return err
-}
-
-func resultsOn(console []byte) (r row) {
-	labrun.Each(console, func(l guests.Line) {
-		switch body := l.Body.(type) {
-		case guests.Flow:
-			r.MBPerS = append(r.MBPerS, body.BytesPerS/1e6)
-			r.RoundTripUS = append(r.RoundTripUS, float64(body.RoundTrip)*1e6)
-		case guests.MPIDone: // the guest repeats this line
-			r.MPIS = result.Sample{float64(body.Seconds)}
+	compare := func(goal func(string, float64, float64) result.Goal, name string, limit float64, a, b result.Sample) {
+		if len(a) > 0 && len(b) > 0 {
+			all = append(all, goal(name, limit, a.Median()/b.Median()))
 		}
-	})
-	return r
-}
-
-func goals(rows []row) []result.Goal {
-	i := slices.IndexFunc(rows, func(r row) bool { return r.Arm == armDefault })
-	j := slices.IndexFunc(rows, func(r row) bool { return r.Arm == armTaps })
-	if i < 0 || j < 0 {
-		return nil
 	}
-	ours, taps := rows[i], rows[j]
-	all := []result.Goal{
-		result.AtLeast("throughput over that on taps", 0.8, ours.MBPerS.Median()/taps.MBPerS.Median()),
-		result.AtMost("round trip over that on taps", 1.25, ours.RoundTripUS.Median()/taps.RoundTripUS.Median()),
-	}
-	if len(ours.MPIS) > 0 {
-		all = append(all, result.AtMost("time of the MPI job over that on taps", 1.1, ours.MPIS.Median()/taps.MPIS.Median()))
-	}
+	ours, taps := byArm[netDefault], byArm[netTaps]
+	compare(result.AtLeast, "throughput over that on taps", 0.8, ours.MBPerS, taps.MBPerS)
+	compare(result.AtMost, "round trip over that on taps", 1.25, ours.RoundTripUS, taps.RoundTripUS)
+	compare(result.AtMost, "time of the MPI job over that on taps", 1.1, ours.MPIS, taps.MPIS)
+	ours, other := byArm[prefixBare+netDefault], byArm[prefixOther+prefixBare+netDefault]
+	const overOther = " of bare guests over that with the other binary"
+	compare(result.AtMost, "processor time for a byte"+overOther, 0.65, ours.PlaneSPerGB, other.PlaneSPerGB)
+	compare(result.AtLeast, "throughput"+overOther, 1.25, ours.MBPerS, other.MBPerS)
+	compare(result.AtMost, "round trip"+overOther, 1, ours.RoundTripUS, other.RoundTripUS)
 	return all
 }
 
@@ -191,5 +147,7 @@ func columns() []result.Column[row] {
 		{Name: "MB/s", Cell: func(r row) string { return r.MBPerS.String() }},
 		{Name: "ROUND TRIP µs", Cell: func(r row) string { return r.RoundTripUS.String() }},
 		{Name: "MPI s", Cell: func(r row) string { return r.MPIS.String() }},
+		{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.PlaneSPerGB)) }},
+		{Name: "DATA PLANES s/GB", Cell: func(r row) string { return r.PlaneSPerGB.String() }},
 	}
 }

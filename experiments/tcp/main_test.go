@@ -8,23 +8,27 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestLong_TCP runs the two arms that the goals compare for a short time.
+// TestLong_TCP runs the arms that the goals compare for a short time.
 // It takes about 1 minute.
 func TestLong_TCP(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)
-	doc := resulttest.Quick[row](t, run, "-arms", "taps,default", "-guest-dir", mustrun.GuestDir(t))
+	doc := resulttest.Quick[row](t, run, "-arms", "taps,default,bare-default,other-bare-default",
+		"-guest-dir", mustrun.GuestDir(t))
 	for _, r := range doc.Rows {
 		if len(r.MBPerS) != 1 || r.MBPerS[0] <= 0 || r.RoundTripUS.Median() <= 0 {
 			t.Errorf("row %+v", r)
 		}
 	}
-	if len(doc.Rows) != 2 || len(doc.Goals) != 2 {
-		t.Errorf("%d rows and %d goals, want 2 of each", len(doc.Rows), len(doc.Goals))
+	if len(doc.Rows) != 4 || len(doc.Goals) < 4 {
+		t.Errorf("%d rows and %d goals, want 4 and at least 4", len(doc.Rows), len(doc.Goals))
 	}
 }
 
 func TestParseOptions_RefusesNonsense(t *testing.T) {
-	for _, args := range [][]string{{"-n", "0"}, {"-length", "0s"}, {"-arms", "taps,"}, {"-arms", "tap"}, {"more"}} {
+	for _, args := range [][]string{
+		{"-n", "0"}, {"-length", "0s"}, {"-length", "1m"}, {"-arms", "taps,"}, {"-arms", "tap"}, {"more"},
+		{"-arms", "other-taps"}, {"-arms", "bare-"}, {"-arms", "bare-other-default"},
+	} {
 		if _, err := parseOptions(args, io.Discard); err == nil {
 			t.Errorf("%v was accepted", args)
 		}
