@@ -170,6 +170,7 @@ var codes = []struct {
 	{"channel-full", fabric.ErrChannelFull}, {"channels-open", fabric.ErrChannelsOpen},
 	{"unknown-cluster", fabric.ErrUnknownCluster}, {"unknown-network", fabric.ErrUnknownNetwork}, {"unknown-nic", fabric.ErrUnknownNIC},
 	{"exists", fabric.ErrExists}, {"closed", fabric.ErrClosed}, {"malformed", fabric.ErrMalformed},
+	{"overrun", fabric.ErrOverrun},
 	{"other-settings", errOtherSettings}, {"other-version", errOtherVersion},
 	{"too-large", errTooLarge}, {"same-build", errSameBuild}, {"fault-refused", impair.ErrRefused},
 }

@@ -81,6 +81,7 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 		Ready:     c.peered, // the guest's frames may be for guests of the peers
 		Switch:    n.switchFromPort,
 		Detached:  func(p *Port) { c.dropPort(n, p) },
+		Relax:     c.relax,
 		Cut:       &c.openCut,
 		Faults:    &c.faults,
 		Limits:    &f.limits,

@@ -90,6 +90,7 @@ func (c *cluster) replaceCut(epoch uint64, members map[string]bool, patience tim
 //
 // On error ErrOrphan: the guest has received a frame that was sent after its sender's point,
 // because the cut came too late. This cut cannot be completed; one of the next epoch can.
+// The same holds for ErrOverrun.
 func (f *Fabric) Recolour(ctx context.Context, cluster string, epoch uint64, guest string) error {
 	c, err := f.clusterNamed(cluster)
 	if err == nil {

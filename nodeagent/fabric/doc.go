@@ -114,10 +114,11 @@
 // the stop is lost. One more, which QEMU reads while stopped, is delivered on resume.
 //
 // In the other direction, too, no frame may wait inside QEMU, since a stop would purge it.
-// The fabric therefore uses a large socket buffer in that direction, and a still larger one
-// from Drain to Ungate. From BeginCut on, links may queue as much as gated ports do, and
-// Drain waits until this has freed the sockets of guests that were held up. Recolour waits
-// until the frames that are still in the socket when the guest is stopped have been switched.
+// From Drain to Recolour, the guest's end of the socket therefore blocks, so that QEMU waits for
+// room (port/stopping.go). That needs no privilege. All queues then take as much as gated ports
+// do, and links do so from BeginCut on, so the wait is short. Recolour waits until the frames that
+// are still in the socket when the guest is stopped have been switched. QEMU gives up a write
+// after a second. If that may have happened, Recolour refuses the cut (ErrOverrun).
 //
 // # Injected faults
 //

@@ -12,6 +12,7 @@ var (
 	ErrUndrained   = port.ErrUndrained
 	ErrNotGated    = port.ErrNotGated
 	ErrNotDrained  = port.ErrNotDrained
+	ErrOverrun     = port.ErrOverrun
 	ErrOrphan      = port.ErrOrphan
 	ErrChannelFull = port.ErrChannelFull
 	ErrClosed      = frame.ErrClosed

@@ -151,14 +151,14 @@ func (c *cluster) linkConfig(node string) link.Config {
 	}
 }
 
-// linkRoom returns how many bytes may be queued for a peer, and whether a cut is open. While
-// one is, the limit is that of a gated NIC: a reader that waited for room on a link would
-// leave frames inside QEMU, where the coming stop would purge them.
+// linkRoom returns how many bytes may be queued for a peer, and whether a cut is open or a guest
+// is being stopped. The limit is then that of a gated NIC: a reader that waited for room on a
+// link would hold up QEMU's stop.
 func (c *cluster) linkRoom() (bytes int, cutting bool) {
 	switch limits := &c.fabric.limits; {
 	case c.openCut.Draining.Load() > 0:
 		return math.MaxInt, true
-	case c.openCut.Epoch.Load() != 0 && !c.fabric.memory.IsTight():
+	case (c.openCut.Epoch.Load() != 0 || c.openCut.Stopping.Load() > 0) && !c.fabric.memory.IsTight():
 		return max(limits.LinkBytes, limits.HoldBytes), true
 	default:
 		return limits.LinkBytes, false

@@ -181,6 +181,7 @@ func TestFault(t *testing.T) {
 	for err, want := range map[error]fault.Class{
 		fabric.ErrOrphan:         fault.Aborted,
 		fabric.ErrChannelFull:    fault.Aborted,
+		fabric.ErrOverrun:        fault.Aborted,
 		fabric.ErrNotDrained:     fault.Deadline,
 		fabric.ErrUnknownCluster: fault.NotFound,
 		fabric.ErrNotCut:         fault.Internal,

@@ -139,6 +139,9 @@ func (p *Port) CheckCut(epoch uint64) error {
 	if err := p.checkGated(); err != nil {
 		return err
 	}
+	if p.mayHaveLost() {
+		return ErrOverrun
+	}
 	if cut.Orphan(epoch, p.newest) {
 		return fmt.Errorf("guest has received a frame of epoch %d: %w", p.newest, ErrOrphan)
 	}
@@ -156,6 +159,7 @@ func (p *Port) PassCut(epoch uint64) bool {
 		return false
 	}
 	p.epoch.Store(epoch)
+	p.endStopping()
 	p.releaseEarly() // no frame is early any more
 	p.early.since = time.Time{}
 	p.resetChannel(channelOpen)

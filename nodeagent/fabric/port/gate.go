@@ -56,15 +56,16 @@ func (p *Port) Ungate() {
 	if p.phase == gated {
 		p.phase = open
 	}
-	p.wire.narrow()
+	p.endStopping()
 	p.stalled = false // give the guest its full StallTime for the queued frames
 	p.settled.Broadcast()
 	p.room.Raise()
 }
 
 // Drain waits until the guest's receive ring has every frame that was sent to the guest before
-// the gate closed, and until the socket has room for every frame that the guest has sent, so
-// that QEMU keeps none inside. See "Draining" in the documentation of package fabric.
+// the gate closed, and until the fabric takes the frames that the guest sends. From then until
+// PassCut or Ungate, QEMU keeps none of those inside. See "Draining" in the documentation of
+// package fabric.
 //
 // Preconditions: the port is gated, the guest runs.
 //
@@ -97,15 +98,13 @@ func (p *Port) drain(ctx context.Context) error {
 			return n == 0, err
 		})
 	}
+	if err := p.beginStopping(); err != nil {
+		return err
+	}
 	class := ErrUndrained
 	if err == nil {
-		class = ErrNotDrained
-		err = wait.Backoff(ctx, minPoll, maxPoll, func() (bool, error) {
-			n, err := p.wire.unreadByFabric()
-			return n <= p.wire.egressLow, err
-		})
+		class, err = ErrNotDrained, p.awaitFlow(ctx)
 	}
-	p.wire.widen()
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", class, err)
 	}

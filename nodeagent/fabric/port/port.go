@@ -52,6 +52,8 @@ type Config struct {
 	Switch func(from *Port, frames []frame.Frame)
 	// Detached is called once, when the port has ended.
 	Detached func(*Port)
+	// Relax, if set, wakes all senders that wait for room in the cluster's queues.
+	Relax func()
 
 	Cut      *OpenCut      // the cluster's
 	Faults   *impair.Table // the cluster's; nil: there are none
@@ -75,6 +77,7 @@ type OpenCut struct {
 	Epoch    atomic.Uint64 // 0: no cut is open
 	Patience atomic.Int64  // a time.Duration: how long early frames wait for a guest to pass the cut
 	Draining atomic.Int32  // number of guests whose egress is being drained; while there are any, queues have no limit
+	Stopping atomic.Int32  // number of cards between Drain and PassCut; while there are any, all queues take HoldBytes
 }
 
 // phase determines what a port does with frames for its guest. Gate and Ungate switch between
@@ -102,6 +105,7 @@ type Port struct {
 
 	readerEnded chan struct{} // closed by the reader
 	busy        atomic.Bool   // the reader has, or may have, a frame that is not switched yet
+	taken       atomic.Uint64 // sum of the charges of all frames that the reader has read
 
 	// epoch is the guest's colour, which marks the frames that it sends: the epoch of the
 	// last cut that the guest has passed. It changes under mu, while the guest is stopped
@@ -132,6 +136,7 @@ type Port struct {
 	channel   channel          // guarded by mu
 	line      *impair.Line     // guarded by mu; frames that injected faults keep
 	alarm     alarm            // guarded by mu
+	stopping  stopping         // guarded by mu
 }
 
 // New makes a port that does not switch frames yet. The caller must call Start or Discard.
@@ -185,6 +190,7 @@ func (p *Port) Detach() error {
 		p.mu.Lock()
 		p.phase = detached
 		p.Counters.Closed.Add(uint64(p.queue.Len() + p.early.frames.Len() + p.line.Len()))
+		p.endStopping()
 		p.clearLine()
 		p.queue.Clear()
 		p.early.frames.Clear()
@@ -229,6 +235,7 @@ func (p *Port) read() {
 		epoch := p.epoch.Load()
 		frames = frames[:0]
 		for i := range n {
+			p.taken.Add(charge(int(in.headers[i].length)))
 			switch data := buffers[i][:in.headers[i].length]; {
 			case len(data) < frame.Min:
 				p.Counters.Runt.Add(1)

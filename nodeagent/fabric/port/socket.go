@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,7 +21,7 @@ const (
 	// Further frames wait in the port's own queue, which does not delay the stop.
 	toGuestBuffer = 256 << 10
 	// fromGuestBuffer is the requested socket buffer for frames from the guest. It is
-	// large because a QEMU that cannot send keeps a frame inside, which a stop purges.
+	// large, so that a burst of the guest does not have to wait for the switch.
 	fromGuestBuffer = 4 << 20
 	// minBuffer is the smallest buffer that the kernel must grant: a few frames of
 	// frame.Max.
@@ -92,11 +91,8 @@ type wire struct {
 	guest     syscall.RawConn
 	arrivals  *watch // immutable; waits for frames from the guest
 	room      *watch // immutable; waits for room in the guest's socket, and only while send needs it
-	// egressLow is the number of unread bytes at which the kernel reports to a QEMU that
-	// found the socket full that it is writable again (unix_writable in
-	// linux/net/unix/af_unix.c). Immutable.
-	egressLow int
-	wide      atomic.Bool // see widen
+	// egressSize is the number of unread bytes at which QEMU finds the socket full. Immutable.
+	egressSize int
 
 	out batch // owned by the sending goroutine
 }
@@ -115,9 +111,9 @@ func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
 	if err := errors.Join(cerr, err); err != nil {
 		return nil, fmt.Errorf("read socket buffer of guest end: %w", err)
 	}
-	w := &wire{fabricEnd: fabricEnd, guestEnd: guestEnd, fabric: fabric, guest: guest, egressLow: size / 4, out: newBatch()}
-	if usual := 2 * fromGuestBuffer; size > usual && w.resize(fromGuestBuffer) { // a switch has ended during a cut
-		w.egressLow = usual / 4
+	w := &wire{fabricEnd: fabricEnd, guestEnd: guestEnd, fabric: fabric, guest: guest, egressSize: size, out: newBatch()}
+	if err := w.unblock(); err != nil { // a switch may have ended during a cut
+		return nil, err
 	}
 	if w.arrivals, err = newWatch(fabric, unix.EPOLLIN); err != nil {
 		return nil, err

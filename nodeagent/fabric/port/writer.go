@@ -121,6 +121,9 @@ func (p *Port) measure(taken int) {
 		p.letGo(func(heldFlow) bool { return true })
 		return
 	}
+	if p.cfg.Cut.Stopping.Load() > 0 { // the limit is far above half
+		p.room.Raise()
+	}
 	now := time.Now()
 	if p.pace.since.IsZero() {
 		p.pace.since = now
