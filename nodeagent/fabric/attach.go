@@ -79,7 +79,7 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 		Gated:     cfg.Gated,
 		Epoch:     c.epoch.Load(),
 		Ready:     c.peered, // the guest's frames may be for guests of the peers
-		Switch:    n.switchFromPort,
+		Borrow:    n.switchFromPort,
 		Detached:  func(p *Port) { c.dropPort(n, p) },
 		Relax:     c.relax,
 		Cut:       &c.openCut,

@@ -127,6 +127,14 @@
 // A frame that a rule keeps is in flight: a cut records it like a queued one, and does not wait for
 // it. Such frames hold up no sender. If there are too many, further ones are dropped.
 //
+// # Buffers
+//
+// Each reader of a port, a link or an uplink has a buffer of its own, and lends its frames to
+// the switch for one call. A frame that goes straight into a guest's socket is never copied.
+// Whatever keeps a frame makes its own copy: a port's queue, a link, a cut's record, a fault, a
+// trace and an uplink that holds it. Queues and links reuse the memory of theirs (package
+// internal/buffer). All memory is poisoned before it is reused.
+//
 // # Restart
 //
 // Call CreateCluster with an epoch above all earlier ones, Attach with Gated, Inject with

@@ -57,90 +57,95 @@ func newNetwork(c *cluster, name string) *network {
 
 // switchFromPort switches frames of a local guest, in order. It waits while a destination is full.
 func (n *network) switchFromPort(src *Port, frames []frame.Frame) {
-	var to *Port // destination of the frames from begin on, which are sent together; nil: there are none
+	var to hop // of the frames from begin on, which are sent together
 	begin := 0
-	flush := func(end int) {
-		if to != nil {
-			to.EnqueueAll(frames[begin:end], src.Done())
-		}
-		to = nil
-	}
 	for i, fr := range frames {
 		n.publish(src, fr.Epoch, fr.Data)
 		st, known, all := n.route(station{port: src}, fr.Data)
-		if known && st.port != nil && st.port == to {
-			continue
+		var next hop
+		if known && st.port != src && !st.outside {
+			next = hop{port: st.port, link: all.links[st.node]}
 		}
-		flush(i)
-		if known && st.port != nil && st.port != src {
-			to, begin = st.port, i
-			continue
+		if next != to {
+			n.sendRun(src, to, frames[begin:i])
+			to, begin = next, i
 		}
-		fr.Flooded = !known
-		n.forward(src, fr, st, all, len(frames) == 1)
+		switch {
+		case !known:
+			n.flood(src, fr, all)
+		case st.outside:
+			all.uplink.send(fr)
+		}
 	}
-	flush(len(frames))
+	n.sendRun(src, to, frames[begin:])
 }
 
-// forward switches a frame that is not for one other local guest: it drops the frame, sends it
-// to an uplink or a peer, or floods it. alone says that the guest has sent no other frame with it.
-func (n *network) forward(src *Port, fr frame.Frame, to station, all outlets, alone bool) {
-	if !fr.Flooded {
-		switch {
-		case to.port == src:
-		case to.outside:
-			all.uplink.send(fr)
-		default:
-			n.sendOver(all.links[to.node], src, fr, alone)
+// hop is the one port or link to which a frame goes, if there is one.
+type hop struct {
+	port *Port
+	link *link.Sender
+}
+
+func (n *network) sendRun(src *Port, to hop, run []frame.Frame) {
+	switch {
+	case to.port != nil:
+		to.port.EnqueueAll(run, src.Done())
+	case to.link != nil:
+		if sent := to.link.SendAll(n.id, run, src.Done()); sent < len(run) {
+			src.Counters.Closed.Add(uint64(len(run) - sent))
 		}
-		return
 	}
+}
+
+// flood sends a frame of a local guest to all other stations. The links' own goroutines write it, side by side.
+func (n *network) flood(src *Port, fr frame.Frame, all outlets) {
+	fr.Flooded = true
 	for _, p := range all.ports {
 		if p != src {
 			p.Enqueue(fr, src.Done())
 		}
 	}
 	for _, l := range all.links {
-		n.sendOver(l, src, fr, false)
-	}
-	if all.uplink != nil {
-		all.uplink.send(fr)
-	}
-}
-
-func (n *network) sendOver(l *link.Sender, src *Port, fr frame.Frame, alone bool) {
-	send := l.SendFrame
-	if alone {
-		send = l.SendAlone
-	}
-	if !send(n.id, fr, src.Done()) {
-		src.Counters.Closed.Add(1)
-	}
-}
-
-// switchFromLink delivers a frame from another node to local guests or to the uplink. It never
-// sends the frame over another link, because the nodes are fully meshed.
-func (n *network) switchFromLink(in *link.Receiver, fr frame.Frame, stop <-chan struct{}) {
-	to, known, all := n.route(station{node: in.Node}, fr.Data)
-	if all.uplink.isGateway() {
-		all.uplink = nil // the sender's node has its own
-	}
-	if known {
-		switch {
-		case to.port != nil:
-			to.port.EnqueueFrom(in, fr, stop)
-		case to.outside && all.uplink != nil:
-			all.uplink.send(fr)
+		if !l.SendFrame(n.id, fr, src.Done()) {
+			src.Counters.Closed.Add(1)
 		}
-		return
-	}
-	fr.Flooded = true
-	for _, p := range all.ports {
-		p.EnqueueFrom(in, fr, stop)
 	}
 	if all.uplink != nil {
 		all.uplink.send(fr)
 	}
+}
+
+// switchFromLink delivers frames from another node to local guests or to the uplink, in order. It
+// never sends them over another link, because the nodes are fully meshed.
+func (n *network) switchFromLink(in *link.Receiver, frames []frame.Frame, stop <-chan struct{}) {
+	var to *Port // of the frames from begin on, which are sent together; nil: there are none
+	begin := 0
+	flush := func(end int) {
+		if to != nil {
+			to.EnqueueAllFrom(in, frames[begin:end], stop)
+		}
+	}
+	for i := range frames {
+		fr := &frames[i]
+		st, known, all := n.route(station{node: in.Node}, fr.Data)
+		fr.Sender, fr.Flooded = frame.Source(fr.Data), !known
+		if !known {
+			st = station{outside: true}
+		}
+		if st.port != to {
+			flush(i)
+			to, begin = st.port, i
+		}
+		if !known {
+			for _, p := range all.ports {
+				p.EnqueueFrom(in, *fr, stop)
+			}
+		}
+		if st.outside && all.uplink != nil && !all.uplink.isGateway() { // the sender's node has its own gateway
+			all.uplink.send(*fr)
+		}
+	}
+	flush(len(frames))
 }
 
 // switchFromUplink switches a frame from outside the cluster. The frame has no colour, because

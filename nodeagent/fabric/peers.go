@@ -240,21 +240,25 @@ func (c *cluster) enter(caller *link.Caller) (*link.Receiver, error) {
 	return in, nil
 }
 
-// TakeFrame implements link.Cluster: it delivers a frame to the guests that it is for. If a
-// guest is slow, the peer is asked to hold back further frames for it. TakeFrame blocks, and
-// with it the peer, only when more frames arrive than were in flight at that moment.
+// TakeFrame implements link.Cluster.
 func (c *cluster) TakeFrame(from *link.Receiver, network uint64, fr frame.Frame) error {
-	if fr.Epoch < c.since {
-		c.stale.Add(1)
-		return nil
+	return c.BorrowFrames(from, network, []frame.Frame{fr})
+}
+
+// BorrowFrames implements link.Borrower: it delivers frames to the guests that they are for. If a
+// guest is slow, the peer is asked to hold back further frames for it. BorrowFrames blocks, and
+// with it the peer, only when more frames arrive than were in flight at that moment.
+func (c *cluster) BorrowFrames(from *link.Receiver, network uint64, frames []frame.Frame) error {
+	fresh := slices.DeleteFunc(frames, func(fr frame.Frame) bool { return fr.Epoch < c.since })
+	if stale := len(frames) - len(fresh); stale > 0 {
+		c.stale.Add(uint64(stale))
 	}
 	n := c.networkByID(network)
 	if n == nil {
-		c.noDomain.Add(1)
+		c.noDomain.Add(uint64(len(fresh)))
 		return nil
 	}
-	fr.Sender = frame.Source(fr.Data)
-	n.switchFromLink(from, fr, c.done)
+	n.switchFromLink(from, fresh, c.done)
 	select {
 	case <-c.done:
 		return ErrClosed

@@ -1,6 +1,7 @@
 package fabric
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -17,7 +18,7 @@ type Traced struct {
 	MAC   net.HardwareAddr
 	Epoch uint64 // colour of the frame, or the epoch that begins at the point
 	Point bool   // the event is a point on a cut
-	Data  []byte // the frame, which is shared with the queues and must not be modified; nil for a point
+	Data  []byte // the frame, which is shared with other traces and must not be modified; nil for a point
 }
 
 // traceRoom bounds the events queued for one trace. When the queue is full, further events
@@ -113,6 +114,7 @@ func (n *network) publish(p *Port, epoch uint64, data []byte) {
 	if len(all) == 0 {
 		return
 	}
+	data = bytes.Clone(data)
 	e := Traced{At: time.Now(), NIC: p.Key(), MAC: hardware(p.MAC()), Epoch: epoch, Point: data == nil, Data: data}
 	for _, t := range all {
 		select {

@@ -1,7 +1,6 @@
 package fabric
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/internal/buffer"
 	"fermata/protocol/outside"
 )
 
@@ -171,7 +171,7 @@ func (u *uplink) send(fr frame.Frame) {
 		u.stats.Dropped.Full++
 	default:
 		u.stats.Held++
-		u.queue.PushBack(fr)
+		u.queue.PushBack(fr.Clone())
 	}
 }
 
@@ -270,7 +270,8 @@ func (u *uplink) read() {
 		}
 		u.mu.Unlock()
 		if fits {
-			u.missed.Add(u.network.switchFromUplink(bytes.Clone(buf[:n])))
+			u.missed.Add(u.network.switchFromUplink(buf[:n]))
+			buffer.Poison(buf)
 		}
 	}
 }

@@ -2,7 +2,10 @@
 // queues that hold them, and the accounting of their memory.
 package frame
 
-import "fmt"
+import (
+	"bytes"
+	"fmt"
+)
 
 const (
 	// Min is the length of an Ethernet header without payload.
@@ -17,8 +20,8 @@ const (
 	overhead = 64
 )
 
-// Frame is one Ethernet frame on its way to a NIC. Its bytes never change, so that all
-// receivers of a flooded frame can share them.
+// Frame is one Ethernet frame on its way to a NIC. A function that takes a frame only borrows its
+// bytes until it returns, unless it says otherwise: it does not change them, and copies what it keeps.
 type Frame struct {
 	Data  []byte
 	Epoch uint64 // the sender's colour when the frame was sent; see package protocol/cut
@@ -28,6 +31,12 @@ type Frame struct {
 	// Sender is the address of the sender's card, by which faults select frames. For a frame from
 	// another node, it is the source address. It is zero for frames from this node's uplink.
 	Sender MAC
+}
+
+// Clone returns the frame with a copy of its bytes.
+func (f Frame) Clone() Frame {
+	f.Data = bytes.Clone(f.Data)
+	return f
 }
 
 // Check returns ErrMalformed if a frame is too short or too long.

@@ -80,7 +80,7 @@ func (l *Line) Bytes() int { return l.bytes }
 // Next returns when Advance must be called, or Never.
 func (l *Line) Next() Time { return l.next }
 
-// Pass takes a frame for the card. It first does what Advance does.
+// Pass takes a frame for the card, and may keep its bytes. It first does what Advance does.
 func (l *Line) Pass(now Time, fr frame.Frame) Result {
 	l.table.mu.Lock()
 	defer l.table.mu.Unlock()

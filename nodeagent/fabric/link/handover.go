@@ -32,7 +32,7 @@ func (l *Sender) Freeze() SenderState {
 	defer l.mu.Unlock()
 	s := SenderState{Address: l.address, Number: l.cfg.Number, First: l.first, Fresh: l.fresh, Marked: l.marked, Connects: l.connects}
 	for _, r := range l.queue.All() {
-		s.Queue = append(s.Queue, Pending{Epoch: r.epoch, Network: r.network, Data: r.payload})
+		s.Queue = append(s.Queue, Pending{Epoch: r.epoch, Network: r.network, Data: r.payload()})
 	}
 	return s
 }

@@ -1,9 +1,9 @@
 package link
 
 import (
-	"bufio"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"syscall"
@@ -19,7 +19,7 @@ import (
 type socket struct {
 	net.Conn
 	raw    syscall.RawConn
-	reader prompt.Caller // owned by the reading goroutine
+	reader io.Reader // owned by the reading goroutine
 
 	mu      sync.Mutex
 	corked  bool   // guarded by mu
@@ -32,11 +32,11 @@ func newSocket(conn net.Conn) (net.Conn, error) {
 		return conn, nil
 	}
 	raw, err := tcp.SyscallConn()
-	return &socket{Conn: conn, raw: raw}, err
+	return &socket{Conn: conn, raw: raw, reader: prompt.NewSocket(raw)}, err
 }
 
 // Read implements net.Conn.
-func (s *socket) Read(p []byte) (int, error) { return s.reader.Read(s.raw, p) }
+func (s *socket) Read(p []byte) (int, error) { return s.reader.Read(p) }
 
 // Write implements net.Conn.
 func (s *socket) Write(p []byte) (int, error) {
@@ -49,7 +49,17 @@ func (s *socket) Write(p []byte) (int, error) {
 	if corked {
 		return len(p), nil
 	}
-	return s.Conn.Write(p)
+	return s.writeAll(p)
+}
+
+// writeAll makes an ordinary system call only if the connection is full.
+func (s *socket) writeAll(p []byte) (int, error) {
+	n, _ := prompt.Write(s.raw, p) // Write returns the error of a broken connection, too
+	if n == len(p) {
+		return n, nil
+	}
+	rest, err := s.Conn.Write(p[n:])
+	return n + rest, err
 }
 
 // drain passes the collected bytes to write, and returns how many of them it has left.
@@ -71,17 +81,21 @@ func (s *socket) drain(write func([]byte) (int, error)) (left int, err error) {
 //
 // Concurrency: one goroutine at a time.
 type outbox struct {
-	plain  *bufio.Writer // combines short records into one of TLS
+	conn   net.Conn
+	short  []byte // short records, which share one of TLS
+	err    error  // of the first write that failed
 	socket *socket
+	prompt *prompt.Socket
 }
 
 // newOutbox takes over all writing to a connection that Transport.dial has made.
 func newOutbox(conn net.Conn) *outbox {
-	o := &outbox{plain: bufio.NewWriterSize(conn, tlsRecord)}
+	o := &outbox{conn: conn}
 	if secure, ok := conn.(*tls.Conn); ok {
 		conn = secure.NetConn()
 	}
 	o.socket = conn.(*socket)
+	o.prompt = prompt.NewSocket(o.socket.raw)
 	o.socket.mu.Lock()
 	defer o.socket.mu.Unlock()
 	o.socket.corked = true
@@ -91,21 +105,39 @@ func newOutbox(conn net.Conn) *outbox {
 // tlsRecord is the most that one TLS record carries (RFC 8446, section 5.1).
 const tlsRecord = 16 << 10
 
-// collect encodes records, without sending them.
-func (o *outbox) collect(records []record) error {
+// collect encrypts records, without sending them. It is the only use of their buffers.
+func (o *outbox) collect(records []queued) error {
 	for _, r := range records {
-		if err := writeRecord(o.plain, r); err != nil {
-			return err
+		if encoded := r.buffer.Bytes; len(encoded) >= tlsRecord/4 { // a copy would cost more than a TLS record
+			o.flush()
+			o.write(encoded)
+		} else {
+			if len(o.short)+len(encoded) > tlsRecord {
+				o.flush()
+			}
+			o.short = append(o.short, encoded...)
 		}
 	}
-	return o.plain.Flush()
+	o.flush()
+	return o.err
+}
+
+func (o *outbox) flush() {
+	o.write(o.short)
+	o.short = o.short[:0]
+}
+
+func (o *outbox) write(p []byte) {
+	if o.err == nil && len(p) > 0 {
+		_, o.err = o.conn.Write(p)
+	}
 }
 
 // send sends what trySend has left, and then records. It waits while the connection is full.
-func (o *outbox) send(records []record) error {
+func (o *outbox) send(records []queued) error {
 	err := o.collect(records)
 	if err == nil {
-		_, err = o.socket.drain(o.socket.Conn.Write)
+		_, err = o.socket.drain(o.socket.writeAll)
 	}
 	if err != nil {
 		return fmt.Errorf("write records: %w", err)
@@ -114,10 +146,10 @@ func (o *outbox) send(records []record) error {
 }
 
 // trySend is send without waiting. If it returns false, the next send completes the work or returns the error.
-func (o *outbox) trySend(records []record) bool {
-	if o.collect(records) != nil { // plain keeps the error
+func (o *outbox) trySend(records []queued) bool {
+	if o.collect(records) != nil {
 		return false
 	}
-	left, err := o.socket.drain(func(p []byte) (int, error) { return prompt.Write(o.socket.raw, p) })
+	left, err := o.socket.drain(o.prompt.TryWrite)
 	return left == 0 && err == nil
 }

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -20,7 +19,7 @@ const (
 	// the capacity of a link, because a sender whose queue is full waits for it.
 	ackEvery = 128
 	// ackBytes is the largest cost of the records for one acknowledgement.
-	ackBytes = 256 << 10
+	ackBytes = 512 << 10
 	// ackDelay is how long the acknowledgement of a few frames may wait for that of more. One for each
 	// frame would wake a goroutine on both nodes, just when the guest needs a processor to answer.
 	ackDelay = 10 * time.Millisecond
@@ -66,13 +65,20 @@ func (c *Caller) TurnAway(s Status, reason string) {
 
 // Cluster handles the records that a Receiver receives.
 type Cluster interface {
-	// TakeFrame delivers a frame. It may block. An error ends the connection.
+	// TakeFrame delivers a frame, and may keep its bytes. It may block. An error ends the connection.
 	TakeFrame(from *Receiver, network uint64, fr frame.Frame) error
 	// TakeMarker is called when the peer will send no more frames of epochs before epoch.
 	TakeMarker(from *Receiver, epoch uint64) error
 	// GiveUp is called with the number of records that the peer does not send again,
 	// because an earlier process of this node may have delivered them.
 	GiveUp(from *Receiver, records uint64)
+}
+
+// Borrower is a Cluster that saves a Receiver a copy of each frame.
+type Borrower interface {
+	// BorrowFrames replaces TakeFrame, for frames of one network, in order. It may change the elements of the slice.
+	// It must not use their bytes after it returns.
+	BorrowFrames(from *Receiver, network uint64, frames []frame.Frame) error
 }
 
 // Receiver is the receiving side of the link from one peer.
@@ -91,7 +97,8 @@ type Receiver struct {
 	// because Receive also waits for ended.
 	turn chan struct{}
 
-	links []progress // the peer's remembered links, the present one last; owned by the holder of turn
+	links []progress    // the peer's remembered links, the present one last; owned by the holder of turn
+	run   []frame.Frame // for BorrowFrames; owned by the holder of turn
 
 	mu          sync.Mutex
 	conn        net.Conn           // guarded by mu; the newest connection
@@ -304,38 +311,57 @@ func (r *Receiver) Receive(ctx context.Context, c *Caller) error {
 //
 // Preconditions: the caller holds turn.
 func (r *Receiver) readRecords(conn net.Conn, l *progress) error {
-	in := bufio.NewReaderSize(conn, linkBuffer)
+	in := newInbox(conn)
 	late := time.AfterFunc(ackDelay, r.wakeAnswerer)
 	defer late.Stop()
 	records, bytes := 0, 0 // since the last urgent acknowledgement
 	for {
-		rec, err := readRecord(in)
+		batch, err := in.next()
 		if err != nil {
 			return err
 		}
-		if rec.sequence != l.last+1 {
-			return fmt.Errorf("%s %d after record %d: %w", rec.kind, rec.sequence, l.last, frame.ErrMalformed)
+		marked := false
+		for _, rec := range batch {
+			records, bytes, marked = records+1, bytes+rec.Cost(), marked || rec.kind == recordMarker
 		}
-		switch rec.kind {
-		case recordFrame:
-			err = r.cluster.TakeFrame(r, rec.network, frame.Frame{Data: rec.payload, Epoch: rec.epoch})
-		case recordMarker:
-			err = r.cluster.TakeMarker(r, rec.epoch)
-		default:
-			err = fmt.Errorf("got a %s, want a frame or a marker: %w", rec.kind, frame.ErrMalformed)
+		for len(batch) > 0 {
+			n, err := r.process(batch, l.last+1)
+			if err != nil {
+				return err
+			}
+			l.last, batch = l.last+uint64(n), batch[n:]
 		}
-		if err != nil {
-			return err
-		}
-		l.last = rec.sequence
-		records, bytes = records+1, bytes+rec.Cost()
-		urgent := records >= ackEvery || bytes >= ackBytes
-		if in.Buffered() > 0 && !urgent {
-			continue
-		}
-		if urgent = urgent || bytes >= r.Window/16 || rec.kind == recordMarker; urgent {
+		urgent := records >= ackEvery || bytes >= min(ackBytes, r.Window/8) || marked
+		if urgent {
 			records, bytes = 0, 0
 		}
 		r.acknowledge(l.last, urgent, late)
 	}
+}
+
+// process delivers the first of some records, whose number must be sequence, and perhaps frames that follow it. It
+// returns how many it has delivered.
+//
+// Preconditions: the caller holds turn.
+func (r *Receiver) process(records []record, sequence uint64) (int, error) {
+	first := records[0]
+	borrower, borrows := r.cluster.(Borrower)
+	switch {
+	case first.sequence != sequence:
+		return 0, fmt.Errorf("%s %d after record %d: %w", first.kind, first.sequence, sequence-1, frame.ErrMalformed)
+	case first.kind == recordMarker:
+		return 1, r.cluster.TakeMarker(r, first.epoch)
+	case first.kind != recordFrame:
+		return 0, fmt.Errorf("got a %s, want a frame or a marker: %w", first.kind, frame.ErrMalformed)
+	case !borrows:
+		return 1, r.cluster.TakeFrame(r, first.network, frame.Frame{Data: bytes.Clone(first.payload), Epoch: first.epoch})
+	}
+	r.run = r.run[:0]
+	for i, rec := range records {
+		if rec.kind != recordFrame || rec.network != first.network || rec.sequence != sequence+uint64(i) {
+			break
+		}
+		r.run = append(r.run, frame.Frame{Data: rec.payload, Epoch: rec.epoch})
+	}
+	return len(r.run), borrower.BorrowFrames(r, first.network, r.run)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/internal/buffer"
 )
 
 const (
@@ -26,14 +27,11 @@ const (
 	maxBackoff = time.Second
 	// handshakeTimeout bounds dialling, TLS and the hello exchange together.
 	handshakeTimeout = 10 * time.Second
-	// linkBuffer is the size of the buffer for reading records: four TLS records.
+	// linkBuffer is how much is read from a peer that was turned away.
 	linkBuffer = 64 << 10
 	// sendBatch and sendBytes bound the records for one write. The last of them may exceed sendBytes.
 	sendBatch = 512
 	sendBytes = 128 << 10
-	// shortFrame is the length of the longest frame that SendAlone writes itself. For a longer one, the
-	// time to wake the writer matters less than that the caller can read the next frame meanwhile.
-	shortFrame = 16 << 10
 )
 
 // Config configures a Sender.
@@ -72,7 +70,7 @@ type Sender struct {
 	connected bool                // guarded by mu; the peer has welcomed conn
 	connects  uint64              // guarded by mu; number of welcomed connections so far
 	marked    uint64              // guarded by mu; epoch of the last marker
-	queue     frame.Queue[record] // guarded by mu; unacknowledged records, oldest first
+	queue     frame.Queue[queued] // guarded by mu; unacknowledged records, oldest first
 	first     uint64              // guarded by mu; sequence number of the queue's first record
 	sent      int                 // guarded by mu; how many records of queue were sent on conn
 	fresh     uint64              // guarded by mu; lowest sequence number never sent on any connection
@@ -80,11 +78,28 @@ type Sender struct {
 	held      map[frame.Flow]bool // guarded by mu; flows that the peer wants held back
 	room      frame.Signal        // guarded by mu; raised when the queue may take more
 	more      frame.Signal        // guarded by mu; raised when there are more records to send
-	// idle is the outbox of conn while it has sent everything and nobody uses it. SendAlone borrows it,
+	// idle is the outbox of conn while it has sent everything and nobody uses it. SendAll borrows it,
 	// and lent is true meanwhile. Both are guarded by mu.
 	idle *outbox
 	lent bool
+	// writing are the records that the user of the outbox reads without holding mu. Only that user changes it, under mu.
+	writing []queued
+
+	buffers buffer.Pool
 }
+
+// queued is a record that waits for its acknowledgement.
+type queued struct {
+	kind           recordType
+	sequence       uint64
+	epoch, network uint64
+	buffer         *buffer.Buffer // the encoded record
+}
+
+func (q queued) payload() []byte { return q.buffer.Bytes[recordHeader:] }
+
+// Cost returns the memory that the record occupies in a queue, in bytes.
+func (q queued) Cost() int { return frame.Cost(q.payload()) }
 
 // NewSender returns a link that starts to connect to its peer. The caller must close it.
 func NewSender(cfg Config) *Sender {
@@ -103,51 +118,86 @@ func newSender(cfg Config) (*Sender, context.Context) {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Sender{
 		cfg: cfg, cancel: cancel, ended: make(chan struct{}), awake: make(chan struct{}, 1),
-		address: cfg.Address, marked: cfg.Epoch, first: 1, fresh: 1, queue: frame.NewQueue[record](cfg.Memory),
+		address: cfg.Address, marked: cfg.Epoch, first: 1, fresh: 1, queue: frame.NewQueue[queued](cfg.Memory),
 	}, ctx
 }
 
 // SendFrame queues a frame for the peer. It blocks while the queue is full or the peer holds the
 // frame's flow back. It returns false if it dropped the frame because stop or the link was closed.
 func (l *Sender) SendFrame(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
-	return l.send(network, fr, stop, false)
-}
-
-// SendAlone is SendFrame for a frame that no other follows at once. If the link is idle, the caller's
-// goroutine writes a short frame itself, which saves the time to wake another.
-func (l *Sender) SendAlone(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
-	return l.send(network, fr, stop, len(fr.Data) <= shortFrame)
-}
-
-func (l *Sender) send(network uint64, fr frame.Frame, stop <-chan struct{}, atOnce bool) bool {
 	l.mu.Lock()
-	for !l.hasRoom(network, fr) {
+	defer l.mu.Unlock()
+	defer l.more.Raise()
+	return l.awaitRoom(network, fr, stop) && l.accept(network, fr)
+}
+
+// SendAlone is SendAll for one frame.
+func (l *Sender) SendAlone(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
+	return l.SendAll(network, []frame.Frame{fr}, stop) == 1
+}
+
+// SendAll is SendFrame for several frames, and returns how many it has not dropped. While the connection keeps up, the
+// caller's goroutine writes them itself. That wakes no other, and finds their bytes in the processor's cache.
+func (l *Sender) SendAll(network uint64, frames []frame.Frame, stop <-chan struct{}) (sent int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	bytes := 0
+	for _, fr := range frames {
+		if !l.awaitRoom(network, fr, stop) || !l.accept(network, fr) {
+			break
+		}
+		sent++
+		if bytes += len(fr.Data); bytes >= sendBytes {
+			l.writeAtOnce()
+			bytes = 0
+		}
+	}
+	l.writeAtOnce()
+	return sent
+}
+
+// awaitRoom waits until the queue takes fr. It returns false if stop was closed first. It releases mu while it waits.
+//
+// Preconditions: mu is held.
+func (l *Sender) awaitRoom(network uint64, fr frame.Frame, stop <-chan struct{}) bool {
+	for open := true; !l.hasRoom(network, fr); {
+		if l.sent < l.queue.Len() {
+			l.more.Raise() // the caller's earlier frames must not wait with it
+		}
 		room := l.room.Wait()
 		l.mu.Unlock()
 		select {
 		case <-room:
 		case <-stop:
+			open = false
+		}
+		if l.mu.Lock(); !open {
 			return false
 		}
-		l.mu.Lock()
 	}
-	defer l.mu.Unlock()
-	return l.accept(network, fr, atOnce)
+	return true
 }
 
-// writeAtOnce writes the record that was just queued, without waiting for the connection. It releases mu
-// while it writes.
+// writeAtOnce writes the next records if the outbox is idle, without waiting for the connection. It leaves the rest to
+// the link's goroutine. It releases mu while it writes.
 //
-// Preconditions: mu is held, idle is set, and all other records are sent.
+// Preconditions: mu is held.
 func (l *Sender) writeAtOnce() {
+	if l.lent || l.sent == l.queue.Len() { // whoever has borrowed the outbox looks at the queue afterwards
+		return
+	}
 	out := l.idle
+	if out == nil {
+		l.more.Raise()
+		return
+	}
 	l.lent = true
-	var one [1]record
-	records := l.takeUnsent(one[:0])
+	records := l.takeUnsent()
 	l.mu.Unlock()
 	whole := out.trySend(records)
 	l.mu.Lock()
 	l.lent = false
+	l.written()
 	if !whole {
 		l.idle = nil
 	}
@@ -161,13 +211,14 @@ func (l *Sender) writeAtOnce() {
 func (l *Sender) Offer(network uint64, fr frame.Frame) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.hasRoom(network, fr) && l.accept(network, fr, false)
+	defer l.more.Raise()
+	return l.hasRoom(network, fr) && l.accept(network, fr)
 }
 
-// accept queues a frame unless the link is closed. With atOnce, it may also write it, and release mu meanwhile.
+// accept queues a frame unless the link is closed. The caller must see to it that it is written.
 //
 // Preconditions: mu is held.
-func (l *Sender) accept(network uint64, fr frame.Frame, atOnce bool) bool {
+func (l *Sender) accept(network uint64, fr frame.Frame) bool {
 	if l.closed {
 		return false
 	}
@@ -175,11 +226,6 @@ func (l *Sender) accept(network uint64, fr frame.Frame, atOnce bool) bool {
 		fr.Epoch = l.marked
 	}
 	l.push(record{kind: recordFrame, network: network, epoch: fr.Epoch, payload: fr.Data})
-	if atOnce && l.idle != nil && !l.lent && l.sent == l.queue.Len()-1 {
-		l.writeAtOnce()
-	} else {
-		l.more.Raise()
-	}
 	return true
 }
 
@@ -211,12 +257,15 @@ func (l *Sender) SendMarker(epoch uint64) {
 	l.more.Raise()
 }
 
-// push numbers r and appends it to the queue.
+// push numbers r and appends a copy to the queue.
 //
 // Preconditions: mu is held.
 func (l *Sender) push(r record) {
 	r.sequence = l.first + uint64(l.queue.Len())
-	l.queue.PushBack(r)
+	b, header := l.buffers.Get(recordHeader+len(r.payload)), r.header()
+	copy(b.Bytes, header[:])
+	copy(b.Bytes[recordHeader:], r.payload)
+	l.queue.PushBack(queued{kind: r.kind, sequence: r.sequence, epoch: r.epoch, network: r.network, buffer: b})
 }
 
 // SetAddress moves the link to a new address of its peer.
@@ -448,14 +497,12 @@ func (l *Sender) suspend() {
 // writeRecords sends queued records until the connection or ctx ends.
 func (l *Sender) writeRecords(ctx context.Context, conn net.Conn, dead <-chan struct{}) error {
 	out := newOutbox(conn)
-	var batch []record
 	for {
-		var more <-chan struct{}
-		if batch, more = l.unsent(out, batch[:0]); more == nil {
+		batch, more := l.unsent(out)
+		if more == nil {
 			if err := out.send(batch); err != nil {
 				return err
 			}
-			clear(batch)
 			l.rest(out)
 			continue
 		}
@@ -469,36 +516,46 @@ func (l *Sender) writeRecords(ctx context.Context, conn net.Conn, dead <-chan st
 	}
 }
 
-// unsent takes out back from SendAlone, and appends the next records for it to batch. There may be none
+// unsent takes out back from SendAll, and returns the next records for it. There may be none
 // if out has to complete a write. If there is nothing to do, unsent returns a channel that is closed
 // when there may be.
-func (l *Sender) unsent(out *outbox, batch []record) ([]record, <-chan struct{}) {
+func (l *Sender) unsent(out *outbox) ([]queued, <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.lent || l.idle == out && l.sent == l.queue.Len() {
-		return batch, l.more.Wait()
+		return nil, l.more.Wait()
 	}
 	l.idle = nil
-	return l.takeUnsent(batch), nil
+	return l.takeUnsent(), nil
 }
 
-// rest offers out, which has sent everything that it was given, to SendAlone.
+// rest offers out, which has sent everything that it was given, to SendAll.
 func (l *Sender) rest(out *outbox) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.idle = out
+	l.written()
 }
 
-// takeUnsent appends the next records to batch, and counts them as sent.
+// takeUnsent returns the next records, and counts them as sent. They are valid until written is called.
 //
-// Preconditions: mu is held.
-func (l *Sender) takeUnsent(batch []record) []record {
-	for bytes := 0; l.sent < l.queue.Len() && len(batch) < sendBatch && bytes < sendBytes; l.sent++ {
+// Preconditions: mu is held, and the caller has the outbox.
+func (l *Sender) takeUnsent() []queued {
+	l.written() // the last connection may have failed
+	for bytes := 0; l.sent < l.queue.Len() && len(l.writing) < sendBatch && bytes < sendBytes; l.sent++ {
 		r := *l.queue.At(l.sent)
-		batch, bytes = append(batch, r), bytes+len(r.payload)
+		l.writing, bytes = append(l.writing, r), bytes+len(r.payload())
 	}
 	l.fresh = max(l.fresh, l.first+uint64(l.sent))
-	return batch
+	return l.writing
+}
+
+// written notes that the outbox no longer reads any record.
+//
+// Preconditions: mu is held.
+func (l *Sender) written() {
+	clear(l.writing)
+	l.writing = l.writing[:0]
 }
 
 // readAcks drops the records that the peer acknowledges and updates the flows that it wants held
@@ -538,7 +595,10 @@ func (l *Sender) acknowledge(last uint64) error {
 		return fmt.Errorf("ack of record %d, but only records %d to %d are in flight: %w", last, l.first, l.first+uint64(l.sent)-1, frame.ErrMalformed)
 	}
 	for l.first <= last {
-		l.queue.PopFront()
+		// An acknowledgement may overtake the write: it may be for an earlier connection, or come from a faulty peer.
+		if r := l.queue.PopFront(); len(l.writing) == 0 || r.sequence < l.writing[0].sequence {
+			l.buffers.Put(r.buffer)
+		}
 		l.first++
 		l.sent--
 	}

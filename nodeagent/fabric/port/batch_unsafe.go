@@ -69,8 +69,8 @@ func (b *batch) clear(n int) {
 //
 // Why unsafe: x/sys wraps neither sendmmsg nor recvmmsg. Why safe: b holds the batchSize headers that
 // the kernel uses, and all memory that they point to.
-func (b *batch) send(fd uintptr, n int) (int, error) {
-	return prompt.Call(unix.SYS_SENDMMSG, fd, unsafe.Pointer(&b.headers[0]), n, 0)
+func (b *batch) send(s *prompt.Socket, n int) (int, error) {
+	return s.Call(unix.SYS_SENDMMSG, unsafe.Pointer(&b.headers[0]), n, 0)
 }
 
 // receive is like send, and fills as many places as it can.

@@ -26,7 +26,7 @@ func (p *Port) isEarly(fr frame.Frame) bool { return p.judge(fr) == cut.Wait }
 // A frame that arrived before this node opened the cut may be early but already in the queue.
 // It waits there, together with all frames behind it.
 type early struct {
-	frames frame.Queue[frame.Frame]
+	frames frame.Queue[entry]
 	// since is when the first early frame of the open cut arrived. It is zero if there was
 	// none, and after the guest has passed the cut.
 	since time.Time
@@ -52,13 +52,13 @@ func (p *Port) waitsOn() bool {
 // waitsForCut reports whether the frame at the front of the queue is early and must wait.
 //
 // Preconditions: mu is held, the queue is not empty.
-func (p *Port) waitsForCut() bool { return p.isEarly(*p.queue.At(0)) && p.waitsOn() }
+func (p *Port) waitsForCut() bool { return p.isEarly(p.queue.At(0).Frame) && p.waitsOn() }
 
 // releaseEarly appends the early frames to the queue if they no longer have to wait.
 //
 // Preconditions: mu is held.
 func (p *Port) releaseEarly() {
-	if p.early.frames.Len() == 0 || p.isEarly(*p.early.frames.At(0)) && p.waitsOn() {
+	if p.early.frames.Len() == 0 || p.isEarly(p.early.frames.At(0).Frame) && p.waitsOn() {
 		return
 	}
 	for p.early.frames.Len() > 0 {
@@ -96,7 +96,7 @@ type channel struct {
 
 // record adds a frame to the channel state of the open cut. The frame is still delivered.
 //
-// Preconditions: mu is held.
+// Preconditions: mu is held. The frame's bytes never change.
 func (p *Port) record(fr frame.Frame) {
 	if p.channel.phase != channelOpen {
 		return
@@ -164,8 +164,8 @@ func (p *Port) PassCut(epoch uint64) bool {
 	p.early.since = time.Time{}
 	p.resetChannel(channelOpen)
 	for i := range p.queue.Len() {
-		if fr := *p.queue.At(i); p.judge(fr) == cut.Record {
-			p.record(fr)
+		if e := p.queue.At(i); p.judge(e.Frame) == cut.Record {
+			p.record(e.share())
 		}
 	}
 	for _, w := range p.line.Waiting() {
@@ -201,7 +201,7 @@ func (p *Port) EndCut() {
 }
 
 // EgressIdle reports whether every frame that the guest has sent is switched. The order of the
-// two checks matters; see wire.receive.
+// two checks matters; see wire.receiver.
 func (p *Port) EgressIdle() (bool, error) {
 	n, err := p.wire.unreadByFabric()
 	if err != nil {

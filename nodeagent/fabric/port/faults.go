@@ -32,7 +32,7 @@ type alarm struct {
 // impair passes a frame through the faults. If exactly one frame comes out, the caller must deliver it. Any others are
 // in the queue.
 //
-// Preconditions: mu is held.
+// Preconditions: mu is held. The frame's bytes never change.
 func (p *Port) impair(fr frame.Frame) (_ frame.Frame, single bool) {
 	out := p.noteResult(p.line.Pass(Now(), fr))
 	if len(out) == 1 {
@@ -81,10 +81,10 @@ func (p *Port) queueAll(frames []frame.Frame) {
 	}
 	for _, fr := range frames {
 		if p.isEarly(fr) && p.waitsOn() {
-			p.early.frames.PushBack(fr)
+			p.early.frames.PushBack(entry{Frame: fr})
 		} else {
 			p.releaseEarly()
-			p.queue.PushBack(fr)
+			p.queue.PushBack(entry{Frame: fr})
 		}
 		p.countFlooded(fr, 1)
 	}

@@ -196,7 +196,7 @@ func (p *Port) putBack(back []frame.Frame) error {
 		// is safe, because Recolour refuses a cut at or below it.
 		back[i].Epoch = p.newest
 	}
-	p.queue.PushFront(back)
+	p.queue.PushFront(entriesOf(back))
 	p.Counters.Reclaimed.Add(uint64(len(back)))
 	return nil
 }
@@ -236,7 +236,7 @@ func (p *Port) Inject(frames [][]byte) error {
 	if err := p.checkGated(); err != nil {
 		return fmt.Errorf("inject %d frames into nic %s: %w", len(frames), p.cfg.Key, err)
 	}
-	p.queue.PushFront(in)
+	p.queue.PushFront(entriesOf(in))
 	p.Counters.Injected.Add(uint64(len(in)))
 	return nil
 }

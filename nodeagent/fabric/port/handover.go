@@ -44,7 +44,10 @@ func (p *Port) Freeze() (State, error) {
 	s.Stats.Gated = wasGated
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.Newest, s.Queue, s.Kept = p.newest, p.queue.All(), p.line.Waiting()
+	s.Newest, s.Kept = p.newest, p.line.Waiting()
+	for i := range p.queue.Len() {
+		s.Queue = append(s.Queue, p.queue.At(i).share())
+	}
 	p.clearLine() // or its frames would move on, and be counted by further rules
 	return s, errors.Join(nearErr, farErr)
 }
@@ -65,7 +68,7 @@ func (p *Port) Resume(s State) error {
 	p.epoch.Store(s.Epoch)
 	p.newest = s.Newest
 	for _, fr := range s.Queue {
-		p.queue.PushBack(fr)
+		p.queue.PushBack(entry{Frame: fr})
 		p.countFlooded(fr, 1)
 	}
 	p.line.Resume(s.Kept)

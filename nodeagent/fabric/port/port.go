@@ -7,7 +7,6 @@
 package port
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/impair"
+	"fermata/nodeagent/fabric/internal/buffer"
 )
 
 // Key identifies a NIC within its cluster.
@@ -48,8 +48,10 @@ type Config struct {
 	// Ready is closed when Switch may be called. Until then, the guest's frames stay in its
 	// socket. If it is nil, they are switched at once.
 	Ready <-chan struct{}
-	// Switch forwards frames of the guest, in order. It may block.
+	// Switch forwards frames of the guest, in order. It may block, and keep their bytes.
 	Switch func(from *Port, frames []frame.Frame)
+	// Borrow, if set, replaces Switch. It must not use the frames' bytes after it returns, which saves a copy.
+	Borrow func(from *Port, frames []frame.Frame)
 	// Detached is called once, when the port has ended.
 	Detached func(*Port)
 	// Relax, if set, wakes all senders that wait for room in the cluster's queues.
@@ -115,11 +117,13 @@ type Port struct {
 	// Counters may also be updated by the rest of the switch.
 	Counters Counters
 
+	buffers buffer.Pool // for entries
+
 	mu      sync.Mutex
-	settled sync.Cond                // on mu; signals the writer and Gate that queue, phase or writing changed
-	phase   phase                    // guarded by mu
-	queue   frame.Queue[frame.Frame] // guarded by mu; frames for the guest, oldest first
-	room    frame.Signal             // guarded by mu; raised when the queue may take more
+	settled sync.Cond          // on mu; signals the writer and Gate that queue, phase or writing changed
+	phase   phase              // guarded by mu
+	queue   frame.Queue[entry] // guarded by mu; frames for the guest, oldest first
+	room    frame.Signal       // guarded by mu; raised when the queue may take more
 	// writing is true while a goroutine uses the guest's socket without holding mu. The
 	// writer sends frames at the front of the queue, which must then stay there. sendAtOnce
 	// sends, and Reclaim takes back, frames that come before the whole queue. Guarded by mu.
@@ -147,7 +151,7 @@ func New(cfg Config) (*Port, error) {
 	}
 	p := &Port{
 		cfg: cfg, wire: w, done: make(chan struct{}), readerEnded: make(chan struct{}),
-		queue: frame.NewQueue[frame.Frame](cfg.Memory), early: early{frames: frame.NewQueue[frame.Frame](cfg.Memory)},
+		queue: frame.NewQueue[entry](cfg.Memory), early: early{frames: frame.NewQueue[entry](cfg.Memory)},
 		held: map[heldFlow]int{},
 		line: impair.NewLine(cmp.Or(cfg.Faults, new(impair.Table)), cfg.Memory, cfg.Guest, cfg.Network),
 	}
@@ -219,10 +223,10 @@ func (p *Port) read() {
 		}
 	}
 	in, buffers := newInBatch()
-	working := p.busy.Store
+	receive := p.wire.receiver(&in, p.busy.Store)
 	frames := make([]frame.Frame, 0, batchSize)
 	for {
-		n, err := p.wire.receive(&in, working)
+		n, err := receive()
 		if err != nil {
 			p.busy.Store(false)
 			if !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -244,11 +248,25 @@ func (p *Port) read() {
 			case p.cfg.Sentinel.is(data):
 				// A guest that bridges two NICs forwarded it. It has served its purpose.
 			default:
-				frames = append(frames, frame.Frame{Data: bytes.Clone(data), Epoch: epoch, Sender: p.cfg.MAC})
+				frames = append(frames, frame.Frame{Data: data, Epoch: epoch, Sender: p.cfg.MAC})
 			}
 		}
+		p.pass(frames)
+	}
+}
+
+// pass gives the network frames that are in the reader's buffers.
+func (p *Port) pass(frames []frame.Frame) {
+	if p.cfg.Borrow == nil {
+		for i := range frames {
+			frames[i] = frames[i].Clone()
+		}
 		p.cfg.Switch(p, frames)
-		clear(frames)
+		return
+	}
+	p.cfg.Borrow(p, frames)
+	for _, fr := range frames {
+		buffer.Poison(fr.Data)
 	}
 }
 

@@ -90,7 +90,7 @@ func (p *Port) awaitRoom(stop <-chan struct{}) bool {
 // Preconditions: mu is held.
 func (p *Port) miss(fr frame.Frame) {
 	if p.judge(fr) == cut.Record {
-		p.record(fr)
+		p.record(fr.Clone())
 	}
 	p.Counters.Stalled.Add(1)
 }
@@ -112,17 +112,17 @@ func (p *Port) accept(fr frame.Frame) {
 	}
 	verdict := p.judge(fr)
 	if verdict == cut.Record {
-		p.record(fr)
+		p.record(fr.Clone())
 	}
 	if !p.line.Idle() {
 		var single bool
-		if fr, single = p.impair(fr); !single {
+		if fr, single = p.impair(fr.Clone()); !single {
 			return
 		}
 		verdict = p.judge(fr)
 	}
 	if verdict == cut.Wait && p.waitsOn() {
-		p.early.frames.PushBack(fr)
+		p.early.frames.PushBack(p.keep(fr))
 		p.countFlooded(fr, 1)
 		return
 	}
@@ -133,7 +133,7 @@ func (p *Port) accept(fr frame.Frame) {
 		p.sendAtOnce(one[:])
 		return
 	}
-	p.queue.PushBack(fr)
+	p.queue.PushBack(p.keep(fr))
 	p.countFlooded(fr, 1)
 	p.settled.Broadcast()
 }
@@ -159,6 +159,19 @@ func (p *Port) EnqueueAll(run []frame.Frame, stop <-chan struct{}) {
 	}
 }
 
+// EnqueueAllFrom is EnqueueFrom for any number of frames, in order. As with EnqueueAll, an empty queue may
+// exceed its limit by a few.
+func (p *Port) EnqueueAllFrom(from Source, frames []frame.Frame, stop <-chan struct{}) {
+	for run := range slices.Chunk(frames, batchSize) {
+		if len(run) > 1 && p.sendRun(run) {
+			continue
+		}
+		for _, fr := range run {
+			p.EnqueueFrom(from, fr, stop)
+		}
+	}
+}
+
 // sendRun writes a run directly to the guest. It returns false if its frames must be enqueued
 // one by one.
 func (p *Port) sendRun(run []frame.Frame) bool {
@@ -169,7 +182,7 @@ func (p *Port) sendRun(run []frame.Frame) bool {
 	}
 	for _, fr := range run {
 		if p.judge(fr) == cut.Record {
-			p.record(fr)
+			p.record(fr.Clone())
 		}
 	}
 	p.sendAtOnce(run)
@@ -181,7 +194,7 @@ func (p *Port) sendRun(run []frame.Frame) bool {
 //
 // Preconditions: mu is held.
 func (p *Port) takesAtOnce(run []frame.Frame) bool {
-	if p.early.frames.Len() > 0 && !p.isEarly(*p.early.frames.At(0)) {
+	if p.early.frames.Len() > 0 && !p.isEarly(p.early.frames.At(0).Frame) {
 		return false // the early frames no longer have to wait, but are not released yet
 	}
 	return p.phase == open && !p.writing && !p.stalled && p.queue.Len() == 0 && !slices.ContainsFunc(run, p.isEarly)
@@ -204,10 +217,12 @@ func (p *Port) sendAtOnce(run []frame.Frame) {
 		if p.phase == detached {
 			p.Counters.Closed.Add(uint64(len(left)))
 		} else {
-			p.queue.PushFront(left) // before the frames that arrived meanwhile
-			for _, fr := range left {
+			var kept [batchSize]entry
+			for i, fr := range left {
+				kept[i] = p.keep(fr)
 				p.countFlooded(fr, 1)
 			}
+			p.queue.PushFront(kept[:len(left)]) // before the frames that arrived meanwhile
 		}
 	}
 	if p.phase != open || p.queue.Len() > 0 {

@@ -94,7 +94,8 @@ type wire struct {
 	// egressSize is the number of unread bytes at which QEMU finds the socket full. Immutable.
 	egressSize int
 
-	out batch // owned by the sending goroutine
+	out    batch          // owned by the sending goroutine
+	sender *prompt.Socket // owned by the sending goroutine
 }
 
 func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
@@ -112,6 +113,7 @@ func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
 		return nil, fmt.Errorf("read socket buffer of guest end: %w", err)
 	}
 	w := &wire{fabricEnd: fabricEnd, guestEnd: guestEnd, fabric: fabric, guest: guest, egressSize: size, out: newBatch()}
+	w.sender = prompt.NewSocket(fabric)
 	if err := w.unblock(); err != nil { // a switch may have ended during a cut
 		return nil, err
 	}
@@ -139,7 +141,7 @@ func (w *wire) trySend(data []byte) error {
 // Preconditions: len(frames) <= batchSize; none is empty.
 func (w *wire) trySendAll(frames []frame.Frame) (n int) {
 	if len(frames) == 1 {
-		if w.trySend(frames[0].Data) != nil {
+		if _, err := w.sender.TryWrite(frames[0].Data); err != nil {
 			return 0
 		}
 		return 1
@@ -148,11 +150,7 @@ func (w *wire) trySendAll(frames []frame.Frame) (n int) {
 		w.out.set(i, fr.Data)
 	}
 	defer w.out.clear(len(frames))
-	var err error
-	cerr := w.fabric.Control(func(fd uintptr) { n, err = w.out.send(fd, len(frames)) })
-	if cerr != nil || err != nil {
-		return 0
-	}
+	n, _ = w.out.send(w.sender, len(frames))
 	return n
 }
 
@@ -177,15 +175,18 @@ func (w *wire) send(data []byte) error {
 // isFull reports whether a send failed for lack of room, so that it can be retried later.
 func isFull(err error) bool { return err == unix.EAGAIN || err == unix.ENOBUFS }
 
-// receive waits for datagrams from the guest and reads as many as fit into in. It truncates a
-// datagram that is longer than its buffer. receive calls working with true before a datagram
-// leaves the socket, and with false only when a later call finds the socket empty. If a caller
+// receiver returns a function that waits for datagrams from the guest and reads as many as fit into
+// in. It truncates a datagram that is longer than its buffer. It calls working with true before a
+// datagram leaves the socket, and with false only when a later call finds the socket empty. If a caller
 // therefore first finds no unread bytes and then no work in progress, all datagrams have been
 // handled.
-func (w *wire) receive(in *batch, working func(bool)) (n int, err error) {
-	rerr := w.arrivals.await(func() bool {
+func (w *wire) receiver(in *batch, working func(bool)) func() (int, error) {
+	var n int
+	var err error
+	read := func(fd uintptr) { n, err = in.receive(fd) }
+	try := func(uintptr) bool {
 		working(true)
-		if cerr := w.fabric.Control(func(fd uintptr) { n, err = in.receive(fd) }); cerr != nil {
+		if cerr := w.fabric.Control(read); cerr != nil {
 			err = cerr
 		}
 		if err == unix.EAGAIN {
@@ -193,11 +194,13 @@ func (w *wire) receive(in *batch, working func(bool)) (n int, err error) {
 			return false
 		}
 		return true
-	})
-	if rerr != nil {
-		err = rerr
 	}
-	return n, err
+	return func() (int, error) {
+		if rerr := w.arrivals.raw.Read(try); rerr != nil {
+			return 0, rerr
+		}
+		return n, err
+	}
 }
 
 // peek returns all frames that the guest has not read, and leaves them in its socket.
@@ -246,7 +249,7 @@ func (w *wire) unreadByGuest() (int, error) { return unread(w.fabric) }
 func (w *wire) unreadByFabric() (int, error) { return unread(w.guest) }
 
 func unread(c syscall.RawConn) (n int, err error) {
-	cerr := c.Control(func(fd uintptr) { n, err = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	cerr := c.Control(func(fd uintptr) { n, err = prompt.Unread(fd) })
 	return n, errors.Join(cerr, err)
 }
 

@@ -122,7 +122,7 @@ func TestWire_CloseEndsWaits(t *testing.T) {
 	ended := make(chan error, 2)
 	in, _ := newInBatch()
 	go func() {
-		_, err := w.receive(&in, func(bool) {})
+		_, err := w.receiver(&in, func(bool) {})()
 		ended <- err
 	}()
 	go func() { ended <- w.send(make([]byte, 1514)) }()

@@ -62,7 +62,7 @@ func (p *Port) write() {
 // Preconditions: mu is held, the queue is not empty, and its first frame need not wait for a cut.
 func (p *Port) front(run []frame.Frame) []frame.Frame {
 	for i := range min(p.queue.Len(), batchSize) {
-		fr := *p.queue.At(i)
+		fr := p.queue.At(i).Frame
 		if i > 0 && p.isEarly(fr) {
 			break
 		}
@@ -81,7 +81,7 @@ func (p *Port) settle(run []frame.Frame, result outcome, unread int) {
 	}
 	taken := 0
 	for _, fr := range run {
-		p.queue.PopFront()
+		p.buffers.Put(p.queue.PopFront().buffer)
 		p.countFlooded(fr, -1)
 		switch result {
 		case outcomeSent:

@@ -6,59 +6,45 @@
 package prompt
 
 import (
-	"io"
-	"os"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// streak is the number of successful reads in a row after which a goroutine counts as busy.
-const streak = 4
+// patience is how long a goroutine may always find something to read before it counts as busy. It is the time slice of
+// the monitor (forcePreemptNS in runtime/proc.go). Once woken, the monitor interrupts every 20 µs, so a stream whose
+// goroutines often rest is much cheaper without it.
+const patience = 10 * time.Millisecond
 
 // Caller makes the reads of one goroutine: prompt ones while the goroutine often finds nothing to read, and ordinary
 // ones while it is busy. The zero value is ready to use.
-type Caller struct{ successes int }
+type Caller struct {
+	since time.Time // of the first read after the last one that failed; zero: there is none
+}
 
 // Call is the function Call, for a system call that reads.
 func (c *Caller) Call(number, fd uintptr, p unsafe.Pointer, n int, flags uintptr) (int, error) {
-	moved, err := call(c.successes >= streak, number, fd, p, n, flags)
-	if c.successes++; err != nil {
-		c.successes = 0
+	moved, err := call(!c.since.IsZero() && time.Since(c.since) > patience, number, fd, p, n, flags)
+	if err != nil {
+		c.since = time.Time{}
+	} else if c.since.IsZero() {
+		c.since = time.Now()
 	}
 	return moved, err
 }
 
 // Read is the method Read of the stream socket that conn belongs to. It waits for data in the runtime's poller.
-func (c *Caller) Read(conn syscall.RawConn, p []byte) (n int, err error) {
-	if len(p) == 0 {
-		return 0, nil
-	}
-	waited := conn.Read(func(fd uintptr) bool {
-		n, err = c.Call(unix.SYS_RECVFROM, fd, unsafe.Pointer(&p[0]), len(p), 0)
-		return err != unix.EAGAIN
-	})
-	switch {
-	case waited != nil:
-		return 0, waited
-	case err != nil:
-		return 0, os.NewSyscallError("read", err)
-	case n == 0:
-		return 0, io.EOF
-	}
-	return n, nil
+func (c *Caller) Read(conn syscall.RawConn, p []byte) (int, error) {
+	s := NewSocket(conn)
+	s.caller = *c
+	defer func() { *c = s.caller }()
+	return s.Read(p)
 }
 
 // Write sends as much of p as the socket takes at once. The error is unix.EAGAIN if it takes nothing.
-func Write(conn syscall.RawConn, p []byte) (n int, err error) {
-	if closed := conn.Control(func(fd uintptr) {
-		n, err = Call(unix.SYS_SENDTO, fd, unsafe.Pointer(unsafe.SliceData(p)), len(p), unix.MSG_NOSIGNAL)
-	}); closed != nil {
-		return 0, closed
-	}
-	return n, err
-}
+func Write(conn syscall.RawConn, p []byte) (n int, err error) { return NewSocket(conn).TryWrite(p) }
 
 // Call makes a system call of the family of send(2) and recv(2), with MSG_DONTWAIT, on the n bytes or messages at p.
 // It returns how many were moved, which is 0 after an error.
