@@ -5,24 +5,17 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/nodeagent/internal/helperproc"
 )
 
-// ballastBytes is the size of an allocation that is never touched, and so takes no memory. It makes the garbage
-// collector wait for that much more garbage. Each frame becomes garbage, and a heap of a few megabytes would be
-// collected after every hundred large ones.
-const ballastBytes = 32 << 20
-
 // Main is the main function of the data plane process. It serves the listener that it inherited,
 // at socket, until it is no longer needed. It ignores the signals that end an agent and may
 // execute a successor, so the process must do nothing else.
 func Main(ctx context.Context, socket string) error {
 	log := helperproc.Begin("data-plane")
-	defer runtime.KeepAlive(make([]byte, ballastBytes))
 	listener := os.NewFile(listenerFD, socket)
 	defer listener.Close() // not earlier: a successor inherits it
 	st, err := inheritedState()
