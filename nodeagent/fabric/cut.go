@@ -255,7 +255,7 @@ func (c *cluster) missingMarkers(epoch uint64) ([]string, <-chan struct{}, error
 
 // ChannelState ends the recording and returns the recorded frames of each local NIC: those
 // that were sent before the cut and not received before it, oldest first. NICs without such
-// frames are omitted. The frames are shared with the queues and must not be modified.
+// frames are omitted. The frames may be shared with the queues and must not be modified.
 //
 // On error ErrChannelsOpen: this node has not sent its markers, or a member's marker has not
 // arrived. On error ErrChannelFull: the frames of one NIC exceeded twice HoldBytes, or the

@@ -130,7 +130,7 @@
 // # Buffers
 //
 // Each reader of a port, a link or an uplink has a buffer of its own, and lends its frames to
-// the switch for one call. A frame that goes straight into a guest's socket is never copied.
+// the switch for one call. A frame that goes straight into a guest's socket needs no copy.
 // Whatever keeps a frame makes its own copy: a port's queue, a link, a cut's record, a fault, a
 // trace and an uplink that holds it. Queues and links reuse the memory of theirs (package
 // internal/buffer). All memory is poisoned before it is reused.

@@ -392,8 +392,8 @@ func Fault(err error) error {
 	switch {
 	case errors.Is(err, fabric.ErrNotDrained):
 		return fault.Wrap(fault.Deadline, err, "")
-	case errors.Is(err, fabric.ErrOrphan), errors.Is(err, fabric.ErrChannelFull), errors.Is(err, fabric.ErrStale), errors.Is(err, fabric.ErrClosed),
-		errors.Is(err, fabric.ErrOverrun):
+	case errors.Is(err, fabric.ErrOrphan), errors.Is(err, fabric.ErrChannelFull), errors.Is(err, fabric.ErrStale),
+		errors.Is(err, fabric.ErrClosed), errors.Is(err, fabric.ErrOverrun):
 		return fault.Wrap(fault.Aborted, err, "") // the next round may well succeed
 	case errors.Is(err, fabric.ErrUnknownCluster):
 		return fault.Wrap(fault.NotFound, err, "")

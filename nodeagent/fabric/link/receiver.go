@@ -354,7 +354,8 @@ func (r *Receiver) process(records []record, sequence uint64) (int, error) {
 	case first.kind != recordFrame:
 		return 0, fmt.Errorf("got a %s, want a frame or a marker: %w", first.kind, frame.ErrMalformed)
 	case !borrows:
-		return 1, r.cluster.TakeFrame(r, first.network, frame.Frame{Data: bytes.Clone(first.payload), Epoch: first.epoch})
+		fr := frame.Frame{Data: first.payload, Epoch: first.epoch}
+		return 1, r.cluster.TakeFrame(r, first.network, fr.Clone())
 	}
 	r.run = r.run[:0]
 	for i, rec := range records {

@@ -27,7 +27,7 @@ const (
 	maxBackoff = time.Second
 	// handshakeTimeout bounds dialling, TLS and the hello exchange together.
 	handshakeTimeout = 10 * time.Second
-	// linkBuffer is how much is read from a peer that was turned away.
+	// linkBuffer bounds what is read from a peer that was turned away.
 	linkBuffer = 64 << 10
 	// sendBatch and sendBytes bound the records for one write. The last of them may exceed sendBytes.
 	sendBatch = 512

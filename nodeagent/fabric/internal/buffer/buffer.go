@@ -1,8 +1,8 @@
 // Package buffer reuses the memory of frames, which is cheaper than to clear new memory and collect the old.
 //
 // A Buffer has one owner: the entry of a queue for which it was taken. The owner ends that in one of two ways. It calls
-// Put when nobody else can have seen the bytes. Otherwise it forgets the Buffer, whose bytes then never change again and
-// are left to the garbage collector. Forgetting is always safe.
+// Put when nobody else can have seen the bytes. Otherwise it forgets the Buffer, whose bytes then never change again
+// and are left to the garbage collector. Forgetting is always safe.
 package buffer
 
 import (
