@@ -209,10 +209,15 @@ func (s *session) drained(ctx context.Context, g *guestCut, undrained uint32, er
 // stop pauses a guest and empties its sockets. Frames that the guest has not consumed return to the
 // front of those held for it. Frames that it has sent are read and forwarded. After that, the guest
 // has passed the cut.
-func (s *session) stop(ctx context.Context, g *guestCut) error {
+func (s *session) stop(ctx context.Context, g *guestCut) (err error) {
 	if err := s.guard(ctx, g); err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil {
+			_ = wire.FreeWrites(g.Guest) // the guest may have ended
+		}
+	}()
 	g.phase = stopped
 	g.times.begin(stepStop)
 	switch err := g.Machine.Stop(ctx); {

@@ -31,6 +31,20 @@ func DropFrames(g *guest.Guest, sent bool) error {
 	return nil
 }
 
+// FreeWrites keeps a guest's QEMU from waiting for room in its sockets, as it does from its drain to its point. It is
+// for a cut that has failed, perhaps because the data plane hangs: QEMU serves no monitor while it waits.
+func FreeWrites(g *guest.Guest) (err error) {
+	for _, n := range FabricCards(g.Spec) {
+		near, far, failed := g.Machine.NICFiles(n.Name)
+		if failed == nil {
+			failed = descriptor.With(far, func(fd int) error { return unix.SetNonblock(fd, true) })
+			failed = errors.Join(failed, near.Close(), far.Close())
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
 // drain discards all datagrams that a socket has received.
 func drain(socket *os.File) error {
 	return descriptor.With(socket, func(fd int) error {

@@ -384,7 +384,11 @@ func (w *Wire) Ungate(g *guest.Guest) error {
 	if len(g.NICs) == 0 {
 		return nil
 	}
-	return Fault(w.Plane.Ungate(g.Cluster, g.Spec.Name))
+	err := w.Plane.Ungate(g.Cluster, g.Spec.Name)
+	if err != nil {
+		_ = FreeWrites(g) // err says more
+	}
+	return Fault(err)
 }
 
 // Fault gives an error of the fabric its class.

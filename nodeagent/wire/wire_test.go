@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -192,5 +193,38 @@ func TestFault(t *testing.T) {
 	}
 	if err := Fault(nil); err != nil {
 		t.Error(err)
+	}
+}
+
+// silentPlane is a data plane that hangs.
+type silentPlane struct{ dataplane.Plane }
+
+func (silentPlane) Ungate(string, string) error { return context.DeadlineExceeded }
+
+// socketMachine is a machine with one card, whose socket outlasts the calls.
+type socketMachine struct {
+	guest.Machine
+	socket int
+}
+
+func (m socketMachine) NICFiles(string) (near, far *os.File, _ error) {
+	one, errOne := unix.Dup(m.socket)
+	other, errOther := unix.Dup(m.socket)
+	return os.NewFile(uintptr(one), "near"), os.NewFile(uintptr(other), "far"), errors.Join(errOne, errOther)
+}
+
+func TestUngate_FreesQEMUIfTheDataPlaneHangs(t *testing.T) {
+	socket, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0) // it blocks, as in a cut
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = unix.Close(socket) }()
+	g := newGuest(t)
+	g.Machine, g.NICs = socketMachine{socket: socket}, g.Spec.Nics
+	if err := (&Wire{Plane: silentPlane{}}).Ungate(g); err == nil {
+		t.Error("the gate counts as open")
+	}
+	if flags, err := unix.FcntlInt(uintptr(socket), unix.F_GETFL, 0); err != nil || flags&unix.O_NONBLOCK == 0 {
+		t.Errorf("QEMU still waits for room: flags %#x, %v", flags, err)
 	}
 }

@@ -289,7 +289,7 @@ func (p *Port) hasRoom(fr frame.Frame) bool {
 		return true
 	}
 	waiting, limit := p.waiting(), p.cfg.Limits.QueueBytes
-	if p.cfg.Cut.Stopping.Load() > 0 && !p.cfg.Memory.IsTight() && waiting+fr.Cost() <= p.cfg.Limits.HoldBytes {
+	if p.cfg.Cut.Stopping.Load() > 0 && !p.cfg.Memory.IsHalfUsed() && waiting+fr.Cost() <= p.cfg.Limits.HoldBytes {
 		return true
 	}
 	if p.phase == gated || !p.early.since.IsZero() {

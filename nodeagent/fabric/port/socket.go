@@ -108,7 +108,14 @@ func newWire(fabricEnd, guestEnd *os.File) (*wire, error) {
 		return nil, fmt.Errorf("use guest end: %w", err)
 	}
 	var size int
-	cerr := guest.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF) })
+	cerr := guest.Control(func(fd uintptr) {
+		size, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF)
+		// A switch of 78b78aa6 that has died in a cut leaves a much larger one. The kernel doubles what it is given.
+		if size > 2*fromGuestBuffer &&
+			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, fromGuestBuffer) == nil {
+			size = 2 * fromGuestBuffer
+		}
+	})
 	if err := errors.Join(cerr, err); err != nil {
 		return nil, fmt.Errorf("read socket buffer of guest end: %w", err)
 	}

@@ -45,6 +45,8 @@ func (p *Port) beginStopping() error {
 		p.cfg.Cut.Stopping.Add(1)
 		p.stopping.timer = time.AfterFunc(roomPoll, p.pollRoom)
 		p.noteRoom()
+	}
+	if err == nil { // every time, because the agent undoes it after a cut that has failed
 		err = p.wire.block()
 	}
 	p.mu.Unlock()

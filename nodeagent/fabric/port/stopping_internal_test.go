@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/protocol/mustrun"
 )
 
 func must(t *testing.T, err error) {
@@ -76,6 +77,34 @@ func TestStopping_OpenQueuesTakeAsMuchAsGatedOnes(t *testing.T) {
 	p.cfg.Cut.Stopping.Add(1)
 	if !p.hasRoom(unicast) {
 		t.Error("the queue holds up a guest that is being stopped")
+	}
+	if p.cfg.Memory.SetLimit(2 * p.cfg.Memory.Used()); p.hasRoom(unicast) {
+		t.Error("the queue takes the memory with which the cut records frames")
+	}
+}
+
+func TestStopping_BeginsAnewAfterTheAgentHasFreedTheWrites(t *testing.T) {
+	p, _ := drainedPort(t)
+	must(t, p.wire.withFlags(func(fd, _ int) error { return unix.SetNonblock(fd, true) }))
+	must(t, p.beginStopping())
+	must(t, p.wire.withFlags(func(_, flags int) error {
+		if flags&unix.O_NONBLOCK != 0 {
+			t.Error("the next stop would purge a frame")
+		}
+		return nil
+	}))
+}
+
+func TestNewWire_NarrowsTheSocketOfAnEarlierReleasesCut(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	p, _ := newTestPort(t)
+	must(t, p.wire.withFlags(func(fd, _ int) error {
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 64<<20)
+	}))
+	next, err := newWire(p.wire.fabricEnd, p.wire.guestEnd)
+	must(t, err)
+	if must(t, next.unwatch()); next.egressSize != p.wire.egressSize {
+		t.Errorf("the socket takes %d bytes, want %d", next.egressSize, p.wire.egressSize)
 	}
 }
 
