@@ -2,6 +2,7 @@ package pack
 
 import (
 	"io"
+	"sync"
 	"sync/atomic"
 
 	"fermata/imageio/vfs"
@@ -17,7 +18,7 @@ const waitingWrites = 15
 // spool writes a file in the background, in whole vfs.Buffers, which suit direct I/O. Only the end of the file is
 // written otherwise. So the trailer, which every reader needs first, stays in the page cache.
 //
-// Concurrency: one goroutine at a time.
+// Concurrency: one goroutine at a time, besides those that call the results of reserve.
 type spool struct {
 	file    vfs.File
 	overlap int         // number of writes at a time; 0 until the first one
@@ -26,25 +27,47 @@ type spool struct {
 	rest   []byte      // bytes from offset on
 	buffer *vfs.Buffer // holds rest; nil while that is small
 	offset int64
+	filled *sync.WaitGroup // counts the places in buffer that are only reserved
 
 	writes []chan struct{}       // the last writes, oldest first; each is closed when it has ended
 	failed atomic.Pointer[error] // first error of a write
 }
 
-// add appends p. It returns the error of an earlier write, if that is known.
-func (s *spool) add(p []byte) error {
-	for len(p) > 0 {
-		if s.buffer == nil && (s.offset > 0 || len(s.rest)+len(p) > smallPack) {
-			s.buffer = vfs.NewBuffer()
+// reserve appends room for p, which must be far shorter than all waiting writes together. fill copies p there. reserve
+// returns the error of an earlier write instead, if that is known.
+func (s *spool) reserve(p []byte) (fill func(), err error) {
+	if err := s.err(); err != nil {
+		return nil, err
+	}
+	if s.buffer == nil && s.offset == 0 && len(s.rest)+len(p) <= smallPack {
+		s.rest = append(s.rest, p...)
+		return func() {}, nil
+	}
+	type place struct {
+		bytes  []byte
+		filled *sync.WaitGroup
+	}
+	var places []place
+	for left := len(p); left > 0; {
+		if s.buffer == nil {
+			s.buffer, s.filled = vfs.NewBuffer(), &sync.WaitGroup{}
 			s.rest = append(s.buffer[:0], s.rest...)
 		}
-		n := min(len(p), vfs.BufferBytes-len(s.rest))
-		s.rest, p = append(s.rest, p[:n]...), p[n:]
+		from := len(s.rest)
+		n := min(left, vfs.BufferBytes-from)
+		s.rest, left = s.rest[:from+n], left-n
+		s.filled.Add(1)
+		places = append(places, place{s.rest[from:], s.filled})
 		if len(s.rest) == vfs.BufferBytes {
 			s.submit()
 		}
 	}
-	return s.err()
+	return func() {
+		for _, at := range places {
+			p = p[copy(at.bytes, p):]
+			at.filled.Done()
+		}
+	}, nil
 }
 
 // submit starts to write the full buffer. It waits while too many others are not written yet.
@@ -65,11 +88,12 @@ func (s *spool) submit() {
 	if before := len(s.writes) - s.overlap; before >= 0 {
 		turn = s.writes[before]
 	}
-	buffer, offset, ended := s.buffer, s.offset, make(chan struct{})
+	buffer, filled, offset, ended := s.buffer, s.filled, s.offset, make(chan struct{})
 	s.writes = append(s.writes, ended)
 	s.buffer, s.rest, s.offset = nil, nil, offset+vfs.BufferBytes
 	go func() {
 		defer close(ended)
+		filled.Wait()
 		if turn != nil {
 			<-turn
 		}
@@ -110,6 +134,9 @@ func (s *spool) abandon(cause error) {
 }
 
 func (s *spool) wait() {
+	if s.buffer != nil {
+		s.filled.Wait()
+	}
 	for _, ended := range s.writes {
 		<-ended
 	}

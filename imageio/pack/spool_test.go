@@ -8,6 +8,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"fermata/imageio/object"
 	"fermata/imageio/vfs"
@@ -58,9 +59,11 @@ func TestSpool_KeepsSeveralWritesInFlight(t *testing.T) {
 		file := newRemoteFile(3, len(data), failAt)
 		s := spool{file: file}
 		for run := range slices.Chunk(data[:len(data)-tail], 300_000) {
-			if s.add(run) != nil {
+			fill, err := s.reserve(run)
+			if err != nil {
 				break
 			}
+			fill()
 		}
 		switch err := s.finish(data[len(data)-tail:]); {
 		case failAt >= 0 && !errors.Is(err, syscall.EIO):
@@ -69,6 +72,31 @@ func TestSpool_KeepsSeveralWritesInFlight(t *testing.T) {
 			t.Errorf("the file differs from what was added, or: %v", err)
 		}
 	}
+}
+
+func TestSpool_WritesNothingThatIsOnlyReserved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := noise(2*vfs.BufferBytes + 900_000)
+		file := newRemoteFile(2, len(data), -1)
+		s := spool{file: file}
+		var fills []func()
+		for run := range slices.Chunk(data, 300_000) {
+			fill, err := s.reserve(run)
+			if err != nil {
+				t.Fatal(err)
+			}
+			fills = append(fills, fill)
+		}
+		finished := make(chan error, 1)
+		go func() { finished <- s.finish(nil) }()
+		for _, fill := range fills {
+			synctest.Wait()
+			fill()
+		}
+		if err := <-finished; err != nil || !bytes.Equal(file.content, data) {
+			t.Errorf("the file differs from what was added, or: %v", err)
+		}
+	})
 }
 
 // TestEncoder_SamplesAfterNoise checks both sides: noise is not compressed again, and whatever pays still is.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"fermata/imageio/seal"
 	"fermata/imageio/vfs"
@@ -80,27 +81,40 @@ func (w *Writer) HasRoom(objects int) bool {
 // Append adds a run. Of each object, it reads the ID, kind and length. The objects
 // must fill the run in the given order.
 func (w *Writer) Append(run Encoded, objects []Object) error {
+	fill, err := w.Reserve(run, objects)
+	if err == nil {
+		fill()
+	}
+	return err
+}
+
+// Reserve is Append, but leaves the copying of run.Stored to fill. That may run beside other calls of the Writer, which
+// wait for it if they need the bytes. After an error, there is no fill to call.
+func (w *Writer) Reserve(run Encoded, objects []Object) (fill func(), err error) {
 	if w.err != nil {
-		return w.err
+		return nil, w.err
 	}
 	if !w.HasRoom(len(objects)) || len(objects) > maxObjectsInRun || run.RawLen > MaxRunBytes {
-		return w.fail(errTooLarge)
+		return nil, w.fail(errTooLarge)
 	}
 	n, off := uint32(len(w.trailer.Runs)), uint32(0)
 	w.trailer.Runs = append(w.trailer.Runs, Run{
 		Offset: w.offset, StoredLen: uint32(len(run.Stored)), RawLen: uint32(run.RawLen), CRC: run.CRC,
 		Algorithm: run.Algorithm, First: uint32(len(w.trailer.Objects)), Count: uint32(len(objects)),
 	})
+	if all := w.trailer.Objects; len(all)+len(objects) > cap(all) { // append would move a long table five times as often
+		w.trailer.Objects = slices.Grow(all, len(all)+len(objects))
+	}
 	for _, o := range objects {
 		o.Run, o.Offset = n, off
 		off += o.Length
 		w.trailer.Objects = append(w.trailer.Objects, o)
 	}
 	w.offset += int64(len(run.Stored))
-	if err := w.spool.add(run.Stored); err != nil {
-		return w.fail(err)
+	if fill, err = w.spool.reserve(run.Stored); err != nil {
+		return nil, w.fail(err)
 	}
-	return nil
+	return fill, nil
 }
 
 // Finalise makes the pack durable, gives it its final name, and returns the size
