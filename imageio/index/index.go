@@ -76,6 +76,24 @@ type stretch struct {
 	run, offset, length uint32 // location of its first object
 }
 
+// byShard fills order with the positions of all objects, sorted by shard and then by position, and returns it. Each
+// shard is then locked, and loaded into the processor's cache, once for many objects.
+func (s *segment) byShard(order []uint16) []uint16 {
+	var next [shardCount + 1]uint16
+	for i := range s.ids {
+		next[int(s.ids[i][0])+1]++
+	}
+	for n := range shardCount {
+		next[n+1] += next[n]
+	}
+	for i := range s.ids {
+		at := &next[s.ids[i][0]]
+		order[*at] = uint16(i)
+		*at++
+	}
+	return order
+}
+
 // location returns the location of object i.
 func (s *segment) location(i uint32) Location {
 	n := sort.Search(len(s.stretches), func(n int) bool { return s.stretches[n].first > i })
@@ -167,17 +185,20 @@ func (x *Index) Add(id pack.ID, objects []pack.Object) uint32 {
 	segments := *x.segments.Load()
 	// wins reports whether a location in this pack replaces one in another pack.
 	wins := func(other uint32) bool { return x.lowest && x.before(id, x.ids[other]) }
+	var order [segmentObjects]uint16
 	for _, number := range numbers {
 		s := segments[number]
 		if s == nil || s.pack != ord {
 			return ord // the pack was removed meanwhile
 		}
-		for i := range s.ids {
-			sh := x.shard(s.ids[i])
+		for rest := s.byShard(order[:len(s.ids)]); len(rest) > 0; {
+			sh := x.shard(s.ids[rest[0]])
 			sh.mu.Lock()
 			// Load the segments again: another pack may have been added since, and
 			// the shard may contain its numbers.
-			sh.add(*x.segments.Load(), s.ids[i], number*segmentObjects+uint32(i), wins)
+			for now := *x.segments.Load(); len(rest) > 0 && x.shard(s.ids[rest[0]]) == sh; rest = rest[1:] {
+				sh.add(now, s.ids[rest[0]], number*segmentObjects+uint32(rest[0]), wins)
+			}
 			sh.mu.Unlock()
 		}
 	}

@@ -26,3 +26,17 @@ func SumPages(ids []ID, pages [][]byte) {
 		ids, pages = ids[n:], pages[n:]
 	}
 }
+
+// SumEqual is SumPages for at most Lanes objects that have any one length, such as leaves.
+func SumEqual(ids []ID, objects [][]byte) {
+	switch {
+	case len(objects) > 0 && len(objects[0]) == PageBytes:
+		SumPages(ids, objects)
+	case lanes > 1 && len(objects) >= fewLanes:
+		sumEqualLanes(ids, objects)
+	default:
+		for i, data := range objects {
+			ids[i] = Sum(data)
+		}
+	}
+}

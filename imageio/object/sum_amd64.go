@@ -21,7 +21,7 @@ var lanes = func() int {
 const fewLanes = 6
 
 //go:noescape
-func sumPages16(state *[8][Lanes]uint32, pages *[Lanes]*byte, k, last *[64]uint32)
+func sumPages16(state *[8][Lanes]uint32, pages *[Lanes]*byte, k, last *[64]uint32, size int)
 
 // sumLanes hashes between fewLanes and Lanes pages.
 func sumLanes(ids []ID, pages [][]byte) {
@@ -30,8 +30,36 @@ func sumLanes(ids []ID, pages [][]byte) {
 		first[i] = &pages[min(i, len(pages)-1)][:PageBytes][0] // idle lanes repeat the last page
 	}
 	state := initialState
-	sumPages16(&state, &first, &roundConstants, &lastConstants)
-	for i := range pages {
+	sumPages16(&state, &first, &roundConstants, &lastConstants, PageBytes)
+	readState(ids[:len(pages)], &state)
+}
+
+// sumEqualLanes is sumLanes for objects of any one length.
+func sumEqualLanes(ids []ID, objects [][]byte) {
+	const block, lengthBytes = 64, 8
+	size := len(objects[0])
+	whole := size / block * block
+	padded := (size - whole + 1 + lengthBytes + block - 1) / block * block // FIPS 180-4, 5.1.1
+	var tails [Lanes][2 * block]byte
+	var first, last [Lanes]*byte
+	for i := range tails {
+		data := objects[min(i, len(objects)-1)][:size]
+		tails[i][copy(tails[i][:], data[whole:])] = 0x80
+		binary.BigEndian.PutUint64(tails[i][padded-lengthBytes:], 8*uint64(size))
+		if last[i] = &tails[i][0]; whole > 0 {
+			first[i] = &data[0]
+		}
+	}
+	state := initialState
+	if whole > 0 {
+		sumPages16(&state, &first, &roundConstants, nil, whole)
+	}
+	sumPages16(&state, &last, &roundConstants, nil, padded)
+	readState(ids[:len(objects)], &state)
+}
+
+func readState(ids []ID, state *[8][Lanes]uint32) {
+	for i := range ids {
 		for w := range state {
 			binary.BigEndian.PutUint32(ids[i][4*w:], state[w][i])
 		}

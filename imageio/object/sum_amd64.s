@@ -94,12 +94,13 @@ GLOBL swap<>(SB), RODATA|NOPTR, $64
 	VPBROADCASTD (4*n)(SI), Z27; \
 	MIX(a, b, c, d, e, f, g, h)
 
-// func sumPages16(state *[8][16]uint32, pages *[16]*byte, k, last *[64]uint32)
+// func sumPages16(state *[8][16]uint32, pages *[16]*byte, k, last *[64]uint32, size int)
 //
-// state is the initial state on entry and the final state of each page on return. k holds
-// the round constants. last holds the round constants plus the message schedule of the last
-// block, which is only padding and the same for every page.
-TEXT ·sumPages16(SB), NOSPLIT, $512-32
+// state is the initial state on entry and the state after size bytes of each page on return.
+// size is a positive multiple of 64. k holds the round constants. Unless last is nil, one more
+// block follows, which is only padding and the same for every page. last then holds the round
+// constants plus its message schedule.
+TEXT ·sumPages16(SB), NOSPLIT, $512-40
 	MOVQ state+0(FP), AX
 	MOVQ pages+8(FP), DI
 	XORQ BX, BX
@@ -223,10 +224,13 @@ scheduled:
 	VPADDD s6-128(SP), Z22, Z22
 	VPADDD s7-64(SP), Z23, Z23
 	ADDQ $64, BX
-	CMPQ BX, $4096
+	CMPQ BX, size+32(FP)
 	JNE  block
 
-	MOVQ last+24(FP), SI
+	MOVQ  last+24(FP), SI
+	TESTQ SI, SI
+	JZ    done
+
 	MOVQ $4, CX
 	VMOVDQU32 Z16, s0-512(SP)
 	VMOVDQU32 Z17, s1-448(SP)
@@ -266,6 +270,8 @@ padding:
 	VPADDD s5-192(SP), Z21, Z21
 	VPADDD s6-128(SP), Z22, Z22
 	VPADDD s7-64(SP), Z23, Z23
+
+done:
 	VMOVDQU32 Z16, 0(AX)
 	VMOVDQU32 Z17, 64(AX)
 	VMOVDQU32 Z18, 128(AX)

@@ -10,4 +10,6 @@ const (
 
 func sumLanes([]ID, [][]byte) {} // never called: lanes is 1
 
+func sumEqualLanes([]ID, [][]byte) {} // likewise
+
 func sumPair([]ID, [][]byte) {} // never called: pairs is false

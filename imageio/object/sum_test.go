@@ -73,3 +73,26 @@ func BenchmarkSumPages(b *testing.B) {
 		}
 	})
 }
+
+func TestSumEqual_IsSumOfEach(t *testing.T) {
+	buf := make([]byte, 8*PageBytes)
+	_, _ = rand.NewChaCha8([32]byte{4}).Read(buf) // never fails
+	sizes := []int{PageBytes, 4*PageBytes + 8}
+	for size := range 200 { // every way in which the padding can lie
+		sizes = append(sizes, size)
+	}
+	for _, size := range sizes {
+		for n := range Lanes + 1 {
+			objects, ids := make([][]byte, n), make([]ID, n)
+			for i := range objects {
+				objects[i] = buf[i*101:][:size]
+			}
+			SumEqual(ids, objects)
+			for i, data := range objects {
+				if ids[i] != Sum(data) {
+					t.Fatalf("object %d of %d with %d bytes has ID %s, want %s", i, n, size, ids[i], Sum(data))
+				}
+			}
+		}
+	}
+}

@@ -97,7 +97,7 @@ type fetcher struct {
 	sums    Sums
 }
 
-// Sums verifies the hashes of objects, several pages at a time. The zero value is empty.
+// Sums verifies the hashes of objects, several of one length at a time. The zero value is empty.
 type Sums struct {
 	pages [][]byte
 	want  []object.ID
@@ -107,11 +107,8 @@ type Sums struct {
 
 // Add adds an object to verify. data must not change until Wrong is called.
 func (s *Sums) Add(id object.ID, data []byte) {
-	if len(data) != object.PageBytes {
-		if object.Sum(data) != id {
-			s.bad = append(s.bad, id)
-		}
-		return
+	if len(s.pages) > 0 && len(data) != len(s.pages[0]) {
+		s.flush()
 	}
 	if s.pages, s.want = append(s.pages, data), append(s.want, id); len(s.pages) == object.Lanes {
 		s.flush()
@@ -119,7 +116,7 @@ func (s *Sums) Add(id object.ID, data []byte) {
 }
 
 func (s *Sums) flush() {
-	object.SumPages(s.got[:len(s.pages)], s.pages)
+	object.SumEqual(s.got[:len(s.pages)], s.pages)
 	for i, id := range s.want {
 		if s.got[i] != id {
 			s.bad = append(s.bad, id)

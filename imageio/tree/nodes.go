@@ -170,11 +170,11 @@ func (rd *Reader) pagesOf(ctx context.Context, ref object.Ref, leaves []object.I
 	err := rd.fetchNodes(ctx, leaves, object.KindLeaf, func(i int, data []byte) error {
 		firstPage := int64(first+i) * object.Fanout
 		count := min(object.Fanout, object.PageCount(ref.Size)-firstPage)
-		ids, err := object.DecodeNode(make([]object.ID, 0, count), data, object.KindLeaf, int(count))
+		ids, err := object.DecodeNode(make([]object.ID, 0, object.Fanout), data, object.KindLeaf, int(count))
 		if err != nil {
 			return err
 		}
-		part := make([]Want, 0, count)
+		part := make([]Want, 0, object.Fanout) // a constant size keeps both on the stack
 		cursor := index.Cursor{Index: rd.Index}
 		for n, id := range ids {
 			if id.IsZero() {
