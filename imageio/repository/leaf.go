@@ -39,7 +39,7 @@ func (p *put) putLeaf(wk *worker, i int, old []object.ID) error {
 	}
 	wk.printing = p.opt.Fingerprint
 	stats, print, err := p.pages(wk, part, p.w.putPages)
-	wk.printing = false
+	wk.printing, err = false, orFirst(err, p.w.endPages(wk))
 	if err == nil && p.opt.Audit {
 		err = p.auditPages(wk, part, old)
 	}

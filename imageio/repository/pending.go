@@ -1,6 +1,7 @@
 package repository
 
 import (
+	"encoding/binary"
 	"sync"
 
 	"fermata/imageio/index"
@@ -20,10 +21,64 @@ type pendingSet struct {
 // pendingShards is the number of locks, chosen by the first byte of a hash.
 const pendingShards = 256
 
+// pendingShard is a hash table with linear probing. A search misses the processor's cache about twice, and that of a
+// map five times: the pages that pass through the cache leave nothing else in it.
 type pendingShard struct {
-	mu  sync.Mutex
-	ids map[object.ID]*pendingRun // guarded by mu
-	_   [48]byte                  // keeps each lock in a cache line of its own
+	mu    sync.Mutex
+	slots []pendingSlot // guarded by mu; their number is 0 or a power of two
+	used  int           // guarded by mu
+	_     [24]byte      // keeps each lock in a cache line of its own
+}
+
+type pendingSlot struct {
+	id  object.ID
+	run *pendingRun // nil: the slot is free
+}
+
+// home returns the slot at which the search for an object begins. The first byte of its hash has chosen the shard.
+func (s *pendingShard) home(id object.ID) int {
+	return int(binary.LittleEndian.Uint32(id[1:])) & (len(s.slots) - 1)
+}
+
+// find returns the slot of an object, or the free one where it belongs.
+func (s *pendingShard) find(id object.ID) int {
+	i := s.home(id)
+	for s.slots[i].run != nil && s.slots[i].id != id {
+		i = (i + 1) & (len(s.slots) - 1)
+	}
+	return i
+}
+
+// makeRoom makes sure that a quarter of the slots is free after one more object.
+func (s *pendingShard) makeRoom() {
+	if 4*(s.used+1) <= 3*len(s.slots) {
+		return
+	}
+	old := s.slots
+	s.slots = make([]pendingSlot, max(8, 2*len(old)))
+	for _, slot := range old {
+		if slot.run != nil {
+			s.slots[s.find(slot.id)] = slot
+		}
+	}
+}
+
+// remove removes an object, if it is there. It closes the gap, at which later searches would end.
+func (s *pendingShard) remove(id object.ID) {
+	if s.used == 0 {
+		return
+	}
+	gap, mask := s.find(id), len(s.slots)-1
+	if s.slots[gap].run == nil {
+		return
+	}
+	for i := (gap + 1) & mask; s.slots[i].run != nil; i = (i + 1) & mask {
+		if (i-s.home(s.slots[i].id))&mask >= (i-gap)&mask { // its search passes the gap
+			s.slots[gap], gap = s.slots[i], i
+		}
+	}
+	s.slots[gap] = pendingSlot{}
+	s.used--
 }
 
 // pendingRun is a run that has no pack yet, or whose pack is not finalised. It stays valid
@@ -32,33 +87,25 @@ type pendingRun struct {
 	pack pack.ID // guarded by Writer.mu; set when the run is appended
 }
 
-func newPendingSet() *pendingSet {
-	p := &pendingSet{}
-	for i := range p.shards {
-		p.shards[i].ids = map[object.ID]*pendingRun{}
-	}
-	return p
-}
-
 // take reports whether the caller must store the object in run. If not, at is the run that
 // another worker stores it in, or nil if a finalised pack has it, which ordinal names.
 //
-// take looks in the index again while it holds the lock: finalise adds objects to the index
+// take looks in the index while it holds the lock: finalise adds objects to the index
 // before it removes them here, so each object is always in one of the two.
 func (p *pendingSet) take(id object.ID, run *pendingRun, x *index.Index) (store bool, at *pendingRun, ordinal uint32) {
-	if loc, known := x.Lookup(id); known {
-		return false, nil, loc.Pack
-	}
 	s := &p.shards[id[0]]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at, taken := s.ids[id]; taken {
-		return false, at, 0
-	}
 	if loc, known := x.Lookup(id); known {
 		return false, nil, loc.Pack
 	}
-	s.ids[id] = run
+	s.makeRoom()
+	slot := &s.slots[s.find(id)]
+	if slot.run != nil {
+		return false, slot.run, 0
+	}
+	*slot = pendingSlot{id, run}
+	s.used++
 	return true, run, 0
 }
 
@@ -67,7 +114,7 @@ func (p *pendingSet) remove(objects []pack.Object) {
 		id := objects[i].ID
 		s := &p.shards[id[0]]
 		s.mu.Lock()
-		delete(s.ids, id)
+		s.remove(id)
 		s.mu.Unlock()
 	}
 }

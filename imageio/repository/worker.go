@@ -3,6 +3,7 @@ package repository
 import (
 	"bytes"
 	"hash/maphash"
+	"slices"
 
 	"fermata/imageio/object"
 	"fermata/imageio/pack"
@@ -12,10 +13,11 @@ import (
 // worker holds the buffers that one goroutine needs to turn a leaf into objects. It is reused
 // for all leaves, so that nothing is allocated per page. Finish stores its open runs.
 type worker struct {
-	pages      runBuilder  // open run of pages
-	nodes      runBuilder  // open run of tree nodes; apart from pages, because a restart reads them first
-	read       *vfs.Buffer // bytes of one leaf, unless the source lends them
-	steady     bool        // the pages of the current leaf are in read, so nobody changes them
+	pages      runBuilder   // open run of pages
+	nodes      runBuilder   // open run of tree nodes; apart from pages, because a restart reads them first
+	read       *vfs.Buffer  // bytes of one leaf
+	steady     bool         // the pages of the current leaf are in read, so nobody changes them
+	copies     pack.Builder // of the lent pages of the current leaf; in read
 	compressed []byte
 	node       []byte                   // encoding of a node
 	children   [object.Fanout]object.ID // of the current leaf
@@ -47,7 +49,7 @@ func (wk *worker) use(ordinal uint32) {
 	}
 }
 
-// readBuffer returns the buffer for a source that cannot lend its memory.
+// readBuffer returns the buffer for the bytes of a leaf.
 func (wk *worker) readBuffer() []byte {
 	if wk.read == nil {
 		wk.read = vfs.NewBuffer()
@@ -77,6 +79,9 @@ func (wk *worker) of(kind object.Kind) *runBuilder {
 type runBuilder struct {
 	pack.Builder
 	run *pendingRun // the run that the objects will be in; a new one after each reset
+	// span takes the place of Raw while the pages of the run follow each other in the worker's read buffer. It is empty
+	// between two leaves.
+	span []byte
 }
 
 func newRunBuilder(target int) runBuilder {
@@ -84,56 +89,94 @@ func newRunBuilder(target int) runBuilder {
 }
 
 func (b *runBuilder) reset() {
-	b.run = &pendingRun{}
+	b.run, b.span = &pendingRun{}, nil
 	b.Reset()
 }
 
+// raw returns the bytes of the run.
+func (b *runBuilder) raw() []byte {
+	if len(b.span) > 0 {
+		return b.span
+	}
+	return b.Raw
+}
+
+func (b *runBuilder) hasRoomForPage() bool { return len(b.raw())+object.PageBytes <= b.Target }
+
+// addPage adds a page of the read buffer.
+func (b *runBuilder) addPage(id object.ID, page []byte) {
+	b.Objects = append(b.Objects, pack.Object{ID: id, Kind: object.KindPage, Length: object.PageBytes})
+	switch n := len(b.span); {
+	case n == 0 && len(b.Raw) == 0:
+		b.span = page
+	case n > 0 && n < cap(b.span) && &b.span[:n+1][n] == &page[0]:
+		b.span = b.span[:n+len(page)]
+	default:
+		b.detach()
+		b.Raw = append(b.Raw, page...)
+	}
+}
+
+// detach makes the run independent of the read buffer.
+func (b *runBuilder) detach() {
+	if len(b.span) > 0 {
+		b.Raw, b.span = append(slices.Grow(b.Raw, b.Target), b.span...), nil
+	}
+}
+
+// stage returns pages in the read buffer, padded to full length.
+func (wk *worker) stage(pages [][]byte) [][]byte {
+	if !wk.steady {
+		if len(wk.pages.span) == 0 { // no earlier copy is needed, so stay in the processor's cache
+			wk.copies.Raw = wk.readBuffer()[:0]
+		}
+		wk.staged = wk.copies.Stage(pages, wk.staged)
+		return wk.staged
+	}
+	wk.staged = append(wk.staged[:0], pages...)
+	last := len(pages) - 1 // only the last page of an image may be short
+	wk.staged[last] = pages[last][:object.PageBytes]
+	clear(wk.staged[last][len(pages[last]):])
+	return wk.staged
+}
+
 // putPages stores pages that are not all zeros, each at most PageBytes long, and sets their
-// ids. fresh is how many bytes of new pages it has stored.
+// ids. fresh is how many bytes of new pages it has stored. endPages must follow the last call for a leaf.
 //
 // It copies lent pages before it hashes them. So if the source changes meanwhile, the result may be
 // the old page, the new one or a mixture, but the hash always matches the stored bytes. If a
 // page has become all zeros, its id is zero.
 func (w *Writer) putPages(wk *worker, pages [][]byte, ids []object.ID) (fresh int64, err error) {
-	b := &wk.pages
-	for len(pages) > 0 {
-		room := (b.Target - len(b.Raw)) / object.PageBytes
-		if room == 0 {
+	b, staged := &wk.pages, wk.stage(pages)
+	object.SumPages(ids, staged) // all at once, wherever the run ends: a few pages take as long as object.Lanes
+	for i, page := range staged {
+		if wk.printing {
+			wk.batch.prints = append(wk.batch.prints, maphash.Bytes(w.r.seed, page[:len(pages[i])]))
+		}
+		if !wk.steady && isZero(page) {
+			ids[i] = object.ID{}
+			continue
+		}
+		if !b.hasRoomForPage() { // first: take needs to know the run that the page will be in
 			if err := w.store(wk, b); err != nil {
 				return fresh, err
 			}
-			continue
 		}
-		n := min(len(pages), room, object.Lanes)
-		start := len(b.Raw)
-		if wk.steady && b.Raw != nil && len(pages[n-1]) == object.PageBytes { // only the last page may be short
-			wk.staged = append(wk.staged[:0], pages[:n]...)
-		} else {
-			wk.staged = b.Stage(pages[:n], wk.staged)
-		}
-		object.SumPages(ids[:n], wk.staged)
-		if wk.printing {
-			for i, staged := range wk.staged {
-				wk.batch.prints = append(wk.batch.prints, maphash.Bytes(w.r.seed, staged[:len(pages[i])]))
-			}
-		}
-		kept := b.Raw[:start]
-		for i, staged := range wk.staged {
-			if isZero(staged) {
-				ids[i] = object.ID{}
-				continue
-			}
-			if w.refer(wk, ids[i]) || !w.take(wk, ids[i], b.run) {
-				continue
-			}
-			kept = append(kept, staged...) // in place, unless an earlier page was dropped
-			b.Objects = append(b.Objects, pack.Object{ID: ids[i], Kind: object.KindPage, Length: object.PageBytes})
+		if !w.refer(wk, ids[i]) && w.take(wk, ids[i], b.run) {
+			b.addPage(ids[i], page)
 			fresh += int64(len(pages[i]))
 		}
-		b.Raw = kept
-		pages, ids = pages[n:], ids[n:]
 	}
 	return fresh, nil
+}
+
+// endPages frees the read buffer for the next leaf.
+func (w *Writer) endPages(wk *worker) error {
+	defer wk.pages.detach()
+	if wk.pages.hasRoomForPage() {
+		return nil
+	}
+	return w.store(wk, &wk.pages)
 }
 
 // sumPages sets the ids of pages as putPages does, but stores nothing.

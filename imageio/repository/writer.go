@@ -94,7 +94,7 @@ func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 	}
 	w := &Writer{
 		r: r, round: manifest.Round{Cluster: cfg.Cluster, Epoch: cfg.Epoch}, node: cfg.Node,
-		encoder: encoder, pending: newPendingSet(),
+		encoder: encoder, pending: &pendingSet{},
 		workers: make(chan *worker, r.cfg.Workers),
 		closing: make(chan struct{}),
 		own:     map[pack.ID]uint32{},
@@ -295,11 +295,14 @@ func (w *Writer) store(wk *worker, b *runBuilder) error {
 	if err := w.firstErr(); err != nil {
 		return err
 	}
-	enc, err := w.encoder.Encode(wk.compressed, b.Raw)
+	enc, err := w.encoder.Encode(wk.compressed, b.raw())
 	if err != nil {
 		return w.fail(err)
 	}
-	full, err := w.append(enc, b)
+	fill, full, err := w.reserve(enc, b)
+	if err == nil {
+		fill()
+	}
 	b.reset()
 	if full != nil {
 		w.finalising.Go(func() error {
@@ -310,24 +313,25 @@ func (w *Writer) store(wk *worker, b *runBuilder) error {
 	return err
 }
 
-// append appends a run to the open pack. If that is full, it begins another one, and returns
-// the full pack, which the caller must finalise.
-func (w *Writer) append(enc pack.Encoded, b *runBuilder) (full *pack.Writer, err error) {
+// reserve gives a run its place in the open pack. Unless it fails, the caller must call fill, which copies the run
+// there without the lock. If the pack is full, reserve begins another one, and returns the full pack, which the caller
+// must finalise.
+func (w *Writer) reserve(enc pack.Encoded, b *runBuilder) (fill func(), full *pack.Writer, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.err != nil {
-		return nil, w.err
+		return nil, nil, w.err
 	}
 	if w.open != nil && (w.open.Size() >= int64(w.r.cfg.PackBytes) || !w.open.HasRoom(len(b.Objects))) {
 		full, w.open, w.filled = w.open, nil, true
 	}
 	if w.open == nil {
 		if w.open, err = w.create(); err != nil {
-			return full, w.failLocked(err)
+			return nil, full, w.failLocked(err)
 		}
 	}
-	if err := w.open.Append(enc, b.Objects); err != nil {
-		return full, w.failLocked(err)
+	if fill, err = w.open.Reserve(enc, b.Objects); err != nil {
+		return nil, full, w.failLocked(err)
 	}
 	b.run.pack = w.open.ID()
 	for i := range b.Objects {
@@ -335,7 +339,7 @@ func (w *Writer) append(enc pack.Encoded, b *runBuilder) (full *pack.Writer, err
 			w.unique += object.PageBytes
 		}
 	}
-	return full, nil
+	return fill, full, nil
 }
 
 // create begins a pack. Callers hold mu.
