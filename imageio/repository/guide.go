@@ -54,6 +54,10 @@ func (r *Repository) NewGuidedReader(packs []string) (*Reader, error) {
 	return &Reader{objects}, nil
 }
 
+// Inherit spares a new Reader of NewGuidedReader the trailers that an earlier one with the same packs has read. Nobody
+// may use that one any more.
+func (rd *Reader) Inherit(earlier *Reader) { rd.objects.Inherit(earlier.objects) }
+
 // Follow gives the Reader the result of Writer.Guide for an image. A guide that is wrong only costs time.
 func (rd *Reader) Follow(ref Ref, guide string) { rd.objects.Follow(ref, guide) }
 

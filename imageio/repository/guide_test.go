@@ -65,3 +65,30 @@ func TestGuide_SparesTrailersAndIsOnlyAHint(t *testing.T) {
 		})
 	}
 }
+
+func TestInherit_KnowsTheTrailersOfTheSamePacksOnly(t *testing.T) {
+	cfg := smallConfig(newCrashFS(t, 1))
+	cfg.PackBytes, cfg.RunBytes = object.LeafBytes/2, 64<<10
+	r, memory := mustCreate(t, cfg), noise(1, 2*object.LeafBytes)
+	packs, _ := guided(t, r, memory)
+	ref := refByHand(memory)
+	open := func(packs []string) *repository.Reader {
+		reader, err := r.NewGuidedReader(packs)
+		succeed(t, err)
+		return reader
+	}
+	earlier, same, fewer := open(packs), open(packs), open(packs[1:])
+	_, err := earlier.Leaves(t.Context(), ref)
+	succeed(t, err)
+	known := earlier.Objects()
+	fewer.Inherit(earlier)
+	if _, err := fewer.ReadBytes(t.Context(), ref, ref.Size); err == nil {
+		t.Error("an image was read from a pack that its reader was not given")
+	}
+	if same.Inherit(earlier); same.Objects() != known {
+		t.Errorf("the reader knows %d objects, want the %d of the earlier one", same.Objects(), known)
+	}
+	if all, err := same.ReadBytes(t.Context(), ref, ref.Size); err != nil || !bytes.Equal(all, memory) {
+		t.Errorf("wrong image, or %v", err)
+	}
+}

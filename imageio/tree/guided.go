@@ -40,6 +40,18 @@ func OpenGuided(store *packstore.Store, packs []string) (*Reader, error) {
 	return rd, nil
 }
 
+// Inherit spares a Reader of OpenGuided the trailers that an earlier one has read, if that has the same packs. Packs
+// that have failed are tried again. Objects are verified as always.
+//
+// Preconditions: rd has read nothing, and nobody uses earlier any more.
+func (rd *Reader) Inherit(earlier *Reader) {
+	if rd.guided == nil || earlier.guided == nil || !slices.Equal(rd.Packs, earlier.Packs) {
+		return
+	}
+	rd.Index, rd.runs, rd.files, rd.added = earlier.Index, earlier.runs, earlier.files, earlier.added
+	rd.guided.learnt, rd.guided.room = earlier.guided.learnt, earlier.guided.room
+}
+
 // Follow makes a Reader of OpenGuided use the Guide with this text for an image. It ignores a text that it cannot
 // decode, and one for other packs, as in a copy of a checkpoint.
 func (rd *Reader) Follow(ref object.Ref, text string) {

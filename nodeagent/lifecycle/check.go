@@ -79,6 +79,7 @@ func (k *Keeper) Check(ctx context.Context, req *api.CheckGuestsRequest, report 
 	if err := space.check(k.Host.Node); err != nil {
 		return err
 	}
+	k.checked.leave(create.Cluster, reader)
 	return report(&api.CheckGuestsUpdate{Checked: true})
 }
 

@@ -67,6 +67,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err != nil {
 		return err
 	}
+	k.checked.passOn(req.Cluster, source.Reader)
 	earliers := make([]earlier, len(req.Guests))
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoBudget)

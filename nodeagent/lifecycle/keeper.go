@@ -51,6 +51,7 @@ type Keeper struct {
 
 	rewinding rewind.Cache
 	bootFiles bootCache
+	checked   checkedReaders
 
 	room sync.Mutex // serialises reservations of memory, also for shared files; taken before the locks of Host
 }
