@@ -70,8 +70,11 @@ func withBlocks(stream []byte, blocks []blockBytes) ([]byte, error) {
 	}
 	// Either all sections have a footer or none has (send-section-footer).
 	footer := stream[len(stream)-footerAndEnd] == sectionFooter
-	out := slices.Clone(stream[:at])
-	out = appendBlocks(out, blocks, footer)
+	room := len(stream) + pageSize
+	for _, b := range blocks {
+		room += len(b.data) + len(b.data)/pageSize*8 + 2*len(b.name)
+	}
+	out := appendBlocks(append(make([]byte, 0, room), stream[:at]...), blocks, footer)
 	return append(out, stream[at:]...), nil
 }
 
