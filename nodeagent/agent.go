@@ -321,6 +321,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	opts := []grpc.ServerOption{
 		// A coordinator that vanished without closing its connection must not keep calls alive.
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: 10 * time.Second}),
+		tier.ServerOption(),
 	}
 	opts = append(opts, serverOptions(a.cfg.Identity)...)
 	opts = append(opts, timeline.ServerOptions(a.cfg.Tracer)...)

@@ -283,6 +283,9 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 		}
 		g.chooseOverlays()
 	}
+	if s.options.IsTransient() {
+		defer w.source.SendAhead(ctx, s.epoch, s.options.Transient)()
+	}
 	image, err := s.persist(ctx, func(done, total uint64) {
 		r.done.Store(done)
 		r.total.Store(total)

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"fermata/imageio/pack"
 	"fermata/imageio/vfs"
@@ -27,6 +28,8 @@ type packFS struct {
 	chain   rules.Chain
 	limited bool // by the size of the tier; a restart must not fail for that
 
+	trail atomic.Pointer[trail] // learns of each new pack; may be nil
+
 	mu         sync.Mutex
 	unfinished map[string]*packFile // guarded by mu; by path
 }
@@ -41,6 +44,8 @@ type packFile struct {
 	fs   *packFS
 	size int64
 	sum  hash.Hash32
+
+	growing *growingPack // may be nil
 }
 
 // Write implements vfs.File.
@@ -51,6 +56,7 @@ func (f *packFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
 	f.size += int64(n)
 	_, _ = f.sum.Write(p[:n]) // never fails
+	f.growing.grown()
 	return n, errors.Join(err, f.fs.store.reserve(int64(n-len(p)), false))
 }
 
@@ -60,7 +66,7 @@ func (t *packFS) Create(name string) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &packFile{File: file, fs: t, sum: newChecksum()}
+	f := &packFile{File: file, fs: t, sum: newChecksum(), growing: t.trail.Load().add(name)}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.unfinished[name] = f
@@ -72,7 +78,10 @@ func (t *packFS) take(name string) *packFile {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.unfinished[name]
-	delete(t.unfinished, name)
+	if f != nil {
+		delete(t.unfinished, name)
+		f.growing.end()
+	}
 	return f
 }
 
@@ -125,8 +134,8 @@ func (t *packFS) receive(id pack.ID, copyTo func(io.Writer) error) error {
 	return nil
 }
 
-// chunkBytes is the most that one message carries of a pack. The message then fits a small buffer of gRPC's pool, and
-// its copies stay in the processor's cache.
+// chunkBytes is the most that one message of FetchPack carries. The message then fits a small buffer of gRPC's pool,
+// and its copies stay in the processor's cache.
 const chunkBytes = 32<<10 - 128
 
 // eachChunk reads a pack. A chunk is valid until send returns.

@@ -8,6 +8,7 @@ import (
 
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 )
 
@@ -27,7 +28,29 @@ type keepStream = grpc.ClientStreamingServer[api.KeepPartRequest, api.KeepPartRe
 
 // KeepPart implements api.PartnerServer.
 func (srv partnerServer) KeepPart(stream keepStream) error {
-	s, ctx := srv.s, stream.Context()
+	return srv.s.keep(stream, func(first part, last *api.TierPart) (part, error) {
+		if last != nil {
+			return part{}, fault.New(fault.Invalid, "a second part follows the packs")
+		}
+		return first, nil
+	})
+}
+
+// StreamPart implements api.PartnerServer.
+func (srv partnerServer) StreamPart(stream keepStream) error {
+	return srv.s.keep(stream, func(first part, last *api.TierPart) (part, error) {
+		p, err := checkPart(last)
+		if err != nil || p.key != first.key {
+			return part{}, fault.New(fault.Invalid, "the packs are not followed by the part that was announced")
+		}
+		return p, srv.s.reachable() // the first message may have come long ago
+	})
+}
+
+// keep stores the packs of a stream, and then the part that choose returns, if the node has all packs of that. choose
+// gets the parts in the first message and after the packs. Packs that no part names go when keep returns.
+func (s *Store) keep(stream keepStream, choose func(first part, last *api.TierPart) (part, error)) error {
+	ctx := stream.Context()
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -45,7 +68,11 @@ func (srv partnerServer) KeepPart(stream keepStream) error {
 		return err
 	}
 	defer end()
-	if err := receivePacks(stream, s.packFS(p.key.Chain, true)); err != nil {
+	last, err := receivePacks(stream, s.packFS(p.key.Chain, true))
+	if err != nil {
+		return err
+	}
+	if p, err = choose(p, last); err != nil {
 		return err
 	}
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeKeepPart); err != nil {
@@ -60,16 +87,17 @@ func (srv partnerServer) KeepPart(stream keepStream) error {
 	return stream.SendAndClose(reply)
 }
 
-// receivePacks stores the packs in the rest of a stream.
-func receivePacks(stream keepStream, to *packFS) error {
-	next, streamErr := stream.Recv()
-	for streamErr == nil {
+// receivePacks stores the packs in a stream, up to its end or to a part, which it returns.
+func receivePacks(stream keepStream, to *packFS) (*api.TierPart, error) {
+	next := &incoming{KeepPartRequest: &api.KeepPartRequest{}}
+	streamErr := stream.RecvMsg(next)
+	for streamErr == nil && next.GetPart() == nil {
 		id, err := packID(next.GetChunk().GetPack())
 		if err != nil {
-			return err
+			return nil, err
 		}
 		err = to.receive(id, func(w io.Writer) error {
-			for ; streamErr == nil && bytes.Equal(next.GetChunk().GetPack(), id[:]); next, streamErr = stream.Recv() {
+			for ; streamErr == nil && bytes.Equal(next.GetChunk().GetPack(), id[:]); streamErr = stream.RecvMsg(next) {
 				if _, err := w.Write(next.GetChunk().GetData()); err != nil {
 					return err
 				}
@@ -80,13 +108,13 @@ func receivePacks(stream keepStream, to *packFS) error {
 			return streamErr
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if streamErr == io.EOF {
-		return nil
+		return nil, nil
 	}
-	return streamErr
+	return next.GetPart(), streamErr
 }
 
 // FetchPack implements api.PartnerServer.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -27,10 +26,12 @@ type Source struct {
 	chain rules.Chain
 
 	repo       *repository.Repository // of the present generation; nil before the first round
+	files      *packFS                // of repo
 	generation uint64                 // epoch of the drain with which that has begun
 
 	partner peer
 	sent    map[pack.ID]bool // packs that partner is believed to have
+	ahead   *ahead           // nil unless SendAhead is in effect
 }
 
 // Source returns the source for an incarnation of a cluster.
@@ -55,7 +56,8 @@ func (src *Source) Begin(stable *repository.Repository, t round.Transient) (
 		return nil, nil, err
 	}
 	if generation := max(t.Base, t.Draining); src.repo == nil || generation > src.generation {
-		src.repo, src.generation = stable.OnTier(s.packFS(src.chain, true)), generation
+		src.files = s.packFS(src.chain, true)
+		src.repo, src.generation = stable.OnTier(src.files), generation
 	}
 	return src.repo, end, nil
 }
@@ -78,14 +80,9 @@ func (src *Source) Replicate(ctx context.Context, epoch uint64, t round.Transien
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeReplicate); err != nil {
 		return err
 	}
-	if to := (peer{t.Partner, t.Address}); to != src.partner {
-		src.partner, src.sent = to, nil
-	}
+	src.choosePartner(t)
 	todo := slices.DeleteFunc(slices.Clone(p.packs), func(id pack.ID) bool { return src.sent[id] })
-	reply, err := src.send(ctx, p, keepOf(t), todo)
-	if class := fault.ClassOf(err); (class == fault.Unavailable || class == fault.Unknown) && !errors.Is(err, errSilent) {
-		reply, err = src.send(ctx, p, keepOf(t), todo) // the connection may have led to an earlier agent
-	}
+	reply, err := src.sendFirst(ctx, p, keepOf(t), todo)
 	if err == nil && len(reply.GetMissing()) > 0 { // it has lost packs that it had, and has not kept the new ones
 		todo = slices.DeleteFunc(slices.Clone(p.packs), func(id pack.ID) bool {
 			return src.sent[id] &&
@@ -107,15 +104,43 @@ func (src *Source) Replicate(ctx context.Context, epoch uint64, t round.Transien
 	return nil
 }
 
+func (src *Source) choosePartner(t round.Transient) {
+	if to := (peer{t.Partner, t.Address}); to != src.partner {
+		src.partner, src.sent = to, nil
+	}
+}
+
+// sendFirst is send, but completes the work of SendAhead if it can.
+func (src *Source) sendFirst(
+	ctx context.Context, p part, keep rules.Keep, packs []pack.ID,
+) (*api.KeepPartReply, error) {
+	if src.ahead != nil {
+		// Any other failure may be long past, or that of a partner which does not know StreamPart.
+		if reply, err := src.ahead.complete(p, packs); err == nil || errors.Is(err, errSilent) {
+			return reply, err
+		}
+	}
+	reply, err := src.send(ctx, p, keep, packs)
+	if class := fault.ClassOf(err); (class == fault.Unavailable || class == fault.Unknown) && !errors.Is(err, errSilent) {
+		return src.send(ctx, p, keep, packs) // the connection may have led to an earlier agent
+	}
+	return reply, err
+}
+
+// emptyPart returns the part of a round without its packs and its image.
+func (src *Source) emptyPart(epoch uint64, t round.Transient) *api.TierPart {
+	return &api.TierPart{
+		Id: &api.TransientID{Cluster: src.chain.Cluster, Epoch: epoch, BegunUnixNs: t.BegunUnixNS}, Node: src.chain.Node,
+	}
+}
+
 func (src *Source) partOf(epoch uint64, t round.Transient, image *api.NodeImage) (part, error) {
 	ids, err := packstore.ParseIDs(image.GetPacks())
 	if err != nil {
 		return part{}, err
 	}
 	ids = slices.DeleteFunc(ids, func(id pack.ID) bool { return !id.Transient() })
-	p := &api.TierPart{
-		Id: &api.TransientID{Cluster: src.chain.Cluster, Epoch: epoch, BegunUnixNs: t.BegunUnixNS}, Node: src.chain.Node,
-	}
+	p := src.emptyPart(epoch, t)
 	src.store.mu.Lock()
 	for _, id := range ids {
 		p.Packs = append(p.Packs, src.store.packs[id])
@@ -140,20 +165,16 @@ func (src *Source) send(
 	ctx context.Context, p part, keep rules.Keep, packs []pack.ID,
 ) (reply *api.KeepPartReply, err error) {
 	err = src.store.peers.call(ctx, src.partner, func(ctx context.Context, c api.PartnerClient, alive func()) error {
-		stream, err := c.KeepPart(ctx)
+		stream, err := c.KeepPart(ctx, callOption())
 		if err != nil {
 			return err
 		}
+		out := sender{src.store, stream, alive}
 		err = stream.Send(&api.KeepPartRequest{Part: p.TierPart, Keep: api.TierKeepOf(p.key.Cluster, keep)})
-		for i := 0; i < len(packs) && err == nil; i++ {
-			err = src.store.eachChunk(packs[i], func(chunk *api.PackChunk) error {
-				alive()
-				return stream.Send(&api.KeepPartRequest{Chunk: chunk})
-			})
+		if err == nil {
+			err = out.packs(packs)
 		}
-		if err == nil || errors.Is(err, io.EOF) { // then the answer has the reason
-			reply, err = stream.CloseAndRecv()
-		}
+		reply, err = out.answer(err)
 		return err
 	})
 	return reply, err

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -18,6 +19,8 @@ import (
 	"fermata/protocol/round"
 )
 
+const packBytes = 4 << 20
+
 // pair is a node and its partner.
 type pair struct {
 	testing.TB
@@ -26,6 +29,7 @@ type pair struct {
 	partner *Store
 	options round.Transient
 	epoch   uint64
+	server  *grpc.Server // of the partner
 }
 
 func (p *pair) check(err error) {
@@ -47,35 +51,77 @@ func newPair(t testing.TB) *pair {
 	}
 	own := open("n1")
 	p.source, p.partner = own.Source("sim"), open("n2")
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	p.options = round.Transient{Base: 1, Partner: "n2", Address: "127.0.0.1:0"}
+	p.serve(p.partner.Register, ServerOption())
+	var err error
+	p.repo, err = repository.Create(t.Context(), repository.Config{
+		Dir: filepath.Join(t.TempDir(), "r"), TierDir: own.dir, PackBytes: packBytes,
+	})
 	p.check(err)
-	server := grpc.NewServer(faultgrpc.ServerOptions()...)
-	p.partner.Register(server)
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(server.GracefulStop)
-	p.repo, err = repository.Create(t.Context(), repository.Config{Dir: filepath.Join(t.TempDir(), "r"), TierDir: own.dir})
-	p.check(err)
-	p.options = round.Transient{Base: 1, Partner: "n2", Address: listener.Addr().String()}
 	return p
+}
+
+// serve ends the partner's server and its calls, and starts another one at the same address.
+func (p *pair) serve(register func(*grpc.Server), options ...grpc.ServerOption) {
+	if p.server != nil {
+		p.server.Stop()
+	}
+	listener, err := net.Listen("tcp", p.options.Address)
+	p.check(err)
+	server := grpc.NewServer(slices.Concat(faultgrpc.ServerOptions(), options,
+		[]grpc.ServerOption{grpc.WaitForHandlers(true)})...)
+	register(server)
+	go func() { _ = server.Serve(listener) }()
+	p.Cleanup(server.Stop)
+	p.server, p.options.Address = server, listener.Addr().String()
+}
+
+// running is a round that has begun.
+type running struct {
+	*pair
+	writer *repository.Writer
+	end    func()
+}
+
+func (p *pair) begin() running {
+	p.Helper()
+	p.options.KeepFrom, p.epoch = p.epoch, p.epoch+1
+	repo, release, err := p.source.Begin(p.repo, p.options)
+	p.check(err)
+	p.source.ForgetGone()
+	w, err := repo.NewWriter(repository.WriterConfig{Cluster: "sim", Epoch: p.epoch, Node: "n1"})
+	p.check(err)
+	stop := p.source.SendAhead(p.Context(), p.epoch, p.options)
+	return running{p, w, func() {
+		stop()
+		p.check(w.Abort())
+		release()
+	}}
+}
+
+func (r running) put(images ...[]byte) {
+	r.Helper()
+	for _, image := range images {
+		_, err := r.writer.PutBytes(r.Context(), image)
+		r.check(err)
+	}
+}
+
+// finish replicates what was put, ends the round, and returns its packs.
+func (r running) finish() ([]string, error) {
+	r.Helper()
+	defer r.end()
+	result, err := r.writer.Finish(r.Context())
+	r.check(err)
+	return result.Packs, r.source.Replicate(r.Context(), r.epoch, r.options, &api.NodeImage{Packs: result.Packs})
 }
 
 // round stores and replicates images, and returns their packs.
 func (p *pair) round(images ...[]byte) ([]string, error) {
 	p.Helper()
-	p.options.KeepFrom, p.epoch = p.epoch, p.epoch+1
-	repo, end, err := p.source.Begin(p.repo, p.options)
-	p.check(err)
-	defer end()
-	p.source.ForgetGone()
-	w, err := repo.NewWriter(repository.WriterConfig{Cluster: "sim", Epoch: p.epoch, Node: "n1"})
-	p.check(err)
-	for _, image := range images {
-		_, err := w.PutBytes(p.Context(), image)
-		p.check(err)
-	}
-	result, err := w.Finish(p.Context())
-	p.check(err)
-	return result.Packs, p.source.Replicate(p.Context(), p.epoch, p.options, &api.NodeImage{Packs: result.Packs})
+	r := p.begin()
+	r.put(images...)
+	return r.finish()
 }
 
 func noise(size int) []byte {

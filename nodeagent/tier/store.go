@@ -193,12 +193,16 @@ func (s *Store) remove(name string) {
 // reserve counts bytes that are about to be written, or gives them back. With limited, it refuses those that do not
 // fit. It always refuses those for which guests leave no room.
 func (s *Store) reserve(bytes int64, limited bool) error {
+	var room int64
+	if bytes > 0 {
+		room = s.room() // it asks the file system, so not under the lock
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if limited && bytes > 0 && s.used+bytes > s.cfg.Bytes {
 		return fault.New(fault.NoSpace, "the tier of node %s is full (%d MiB)", s.cfg.Node, s.cfg.Bytes>>20)
 	}
-	if room := s.room(); bytes > 0 && s.used+bytes > room {
+	if bytes > 0 && s.used+bytes > room {
 		return fault.WithHint(fault.New(fault.NoSpace, "the tier of node %s is full: guests leave it %d MiB of their tmpfs",
 			s.cfg.Node, room>>20), "give tier.dir a tmpfs of its own")
 	}

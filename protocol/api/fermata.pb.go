@@ -14594,9 +14594,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"StageParts\x12\x1d.fermata.v1.StagePartsRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12K\n" +
 	"\tDrainPart\x12\x1c.fermata.v1.DrainPartRequest\x1a\x1e.fermata.v1.PersistRoundUpdate0\x01\x12;\n" +
-	"\bTrimTier\x12\x14.fermata.v1.TierKeep\x1a\x19.fermata.v1.TrimTierReply2\x8b\x01\n" +
+	"\bTrimTier\x12\x14.fermata.v1.TierKeep\x1a\x19.fermata.v1.TrimTierReply2\xd3\x01\n" +
 	"\aPartner\x12D\n" +
-	"\bKeepPart\x12\x1b.fermata.v1.KeepPartRequest\x1a\x19.fermata.v1.KeepPartReply(\x01\x12:\n" +
+	"\bKeepPart\x12\x1b.fermata.v1.KeepPartRequest\x1a\x19.fermata.v1.KeepPartReply(\x01\x12F\n" +
+	"\n" +
+	"StreamPart\x12\x1b.fermata.v1.KeepPartRequest\x1a\x19.fermata.v1.KeepPartReply(\x01\x12:\n" +
 	"\tFetchPack\x12\x14.fermata.v1.TierPack\x1a\x15.fermata.v1.PackChunk0\x012\x8b\x01\n" +
 	"\aTrickle\x12>\n" +
 	"\tLookAhead\x12\x1c.fermata.v1.LookAheadRequest\x1a\x13.fermata.v1.Backlog\x12@\n" +
@@ -15029,82 +15031,84 @@ var file_fermata_proto_depIdxs = []int32{
 	173, // 217: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
 	163, // 218: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
 	175, // 219: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	168, // 220: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	178, // 221: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	179, // 222: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	91,  // 223: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	27,  // 224: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	91,  // 225: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	90,  // 226: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	90,  // 227: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	35,  // 228: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	91,  // 229: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	91,  // 230: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	90,  // 231: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	68,  // 232: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	45,  // 233: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	47,  // 234: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	95,  // 235: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	90,  // 236: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	51,  // 237: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	90,  // 238: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	90,  // 239: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	90,  // 240: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	55,  // 241: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	102, // 242: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	102, // 243: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	90,  // 244: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	62,  // 245: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	64,  // 246: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	64,  // 247: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	66,  // 248: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	70,  // 249: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	68,  // 250: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	68,  // 251: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	74,  // 252: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	76,  // 253: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	88,  // 254: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	79,  // 255: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	82,  // 256: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	86,  // 257: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	86,  // 258: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	90,  // 259: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	22,  // 260: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	24,  // 261: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	18,  // 262: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 263: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 264: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	115, // 265: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	90,  // 266: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	113, // 267: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	102, // 268: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	136, // 269: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	137, // 270: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	140, // 271: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	142, // 272: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	144, // 273: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	74,  // 274: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	76,  // 275: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	88,  // 276: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	79,  // 277: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 278: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	121, // 279: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	123, // 280: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	147, // 281: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	149, // 282: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	151, // 283: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	157, // 284: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	159, // 285: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	169, // 286: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	151, // 287: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	151, // 288: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	174, // 289: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	176, // 290: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	177, // 291: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	180, // 292: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	180, // 293: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	223, // [223:294] is the sub-list for method output_type
-	152, // [152:223] is the sub-list for method input_type
+	175, // 220: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	168, // 221: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	178, // 222: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	179, // 223: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	91,  // 224: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	27,  // 225: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	91,  // 226: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	90,  // 227: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	90,  // 228: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	35,  // 229: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	91,  // 230: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	91,  // 231: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	90,  // 232: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	68,  // 233: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	45,  // 234: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	47,  // 235: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	95,  // 236: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	90,  // 237: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	51,  // 238: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	90,  // 239: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	90,  // 240: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	90,  // 241: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	55,  // 242: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	102, // 243: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	102, // 244: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	90,  // 245: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	62,  // 246: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	64,  // 247: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	64,  // 248: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	66,  // 249: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	70,  // 250: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	68,  // 251: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	68,  // 252: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	74,  // 253: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	76,  // 254: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	88,  // 255: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	79,  // 256: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	82,  // 257: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	86,  // 258: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	86,  // 259: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	90,  // 260: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	22,  // 261: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	24,  // 262: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	18,  // 263: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 264: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 265: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	115, // 266: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	90,  // 267: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	113, // 268: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	102, // 269: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	136, // 270: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	137, // 271: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	140, // 272: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	142, // 273: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	144, // 274: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	74,  // 275: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	76,  // 276: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	88,  // 277: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	79,  // 278: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 279: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	121, // 280: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	123, // 281: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	147, // 282: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	149, // 283: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	151, // 284: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	157, // 285: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	159, // 286: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	169, // 287: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	151, // 288: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	151, // 289: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	174, // 290: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	176, // 291: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	176, // 292: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	177, // 293: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	180, // 294: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	180, // 295: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	224, // [224:296] is the sub-list for method output_type
+	152, // [152:224] is the sub-list for method input_type
 	152, // [152:152] is the sub-list for extension type_name
 	152, // [152:152] is the sub-list for extension extendee
 	0,   // [0:152] is the sub-list for field type_name

@@ -3031,8 +3031,9 @@ var Tier_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	Partner_KeepPart_FullMethodName  = "/fermata.v1.Partner/KeepPart"
-	Partner_FetchPack_FullMethodName = "/fermata.v1.Partner/FetchPack"
+	Partner_KeepPart_FullMethodName   = "/fermata.v1.Partner/KeepPart"
+	Partner_StreamPart_FullMethodName = "/fermata.v1.Partner/StreamPart"
+	Partner_FetchPack_FullMethodName  = "/fermata.v1.Partner/FetchPack"
 )
 
 // PartnerClient is the client API for Partner service.
@@ -3043,6 +3044,9 @@ const (
 type PartnerClient interface {
 	// KeepPart stores a copy of one of the caller's parts. Only the first message has the part.
 	KeepPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply], error)
+	// StreamPart is KeepPart for a part whose packs are still being written. The part in the first message has only its
+	// ID and node. The last message has the whole part.
+	StreamPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply], error)
 	FetchPack(ctx context.Context, in *TierPack, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PackChunk], error)
 }
 
@@ -3067,9 +3071,22 @@ func (c *partnerClient) KeepPart(ctx context.Context, opts ...grpc.CallOption) (
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Partner_KeepPartClient = grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply]
 
+func (c *partnerClient) StreamPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Partner_ServiceDesc.Streams[1], Partner_StreamPart_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[KeepPartRequest, KeepPartReply]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_StreamPartClient = grpc.ClientStreamingClient[KeepPartRequest, KeepPartReply]
+
 func (c *partnerClient) FetchPack(ctx context.Context, in *TierPack, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PackChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Partner_ServiceDesc.Streams[1], Partner_FetchPack_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Partner_ServiceDesc.Streams[2], Partner_FetchPack_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -3094,6 +3111,9 @@ type Partner_FetchPackClient = grpc.ServerStreamingClient[PackChunk]
 type PartnerServer interface {
 	// KeepPart stores a copy of one of the caller's parts. Only the first message has the part.
 	KeepPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error
+	// StreamPart is KeepPart for a part whose packs are still being written. The part in the first message has only its
+	// ID and node. The last message has the whole part.
+	StreamPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error
 	FetchPack(*TierPack, grpc.ServerStreamingServer[PackChunk]) error
 	mustEmbedUnimplementedPartnerServer()
 }
@@ -3107,6 +3127,9 @@ type UnimplementedPartnerServer struct{}
 
 func (UnimplementedPartnerServer) KeepPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error {
 	return status.Error(codes.Unimplemented, "method KeepPart not implemented")
+}
+func (UnimplementedPartnerServer) StreamPart(grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]) error {
+	return status.Error(codes.Unimplemented, "method StreamPart not implemented")
 }
 func (UnimplementedPartnerServer) FetchPack(*TierPack, grpc.ServerStreamingServer[PackChunk]) error {
 	return status.Error(codes.Unimplemented, "method FetchPack not implemented")
@@ -3139,6 +3162,13 @@ func _Partner_KeepPart_Handler(srv interface{}, stream grpc.ServerStream) error 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Partner_KeepPartServer = grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]
 
+func _Partner_StreamPart_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(PartnerServer).StreamPart(&grpc.GenericServerStream[KeepPartRequest, KeepPartReply]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Partner_StreamPartServer = grpc.ClientStreamingServer[KeepPartRequest, KeepPartReply]
+
 func _Partner_FetchPack_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(TierPack)
 	if err := stream.RecvMsg(m); err != nil {
@@ -3161,6 +3191,11 @@ var Partner_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "KeepPart",
 			Handler:       _Partner_KeepPart_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "StreamPart",
+			Handler:       _Partner_StreamPart_Handler,
 			ClientStreams: true,
 		},
 		{
