@@ -1,5 +1,5 @@
 // Command restart measures how soon guests are back: the time from the command until their next line on the console.
-// It has five parts, each with its own rows:
+// It has seven parts, each with its own rows:
 //
 //	sizes    One guest whose memory is almost full of incompressible data, and that rewrites 16 MiB of it at 20 MiB/s.
 //	         Its checkpoint and the images of plain QEMUs are in the page cache. The peers are a QEMU that finds its
@@ -9,6 +9,11 @@
 //	work     What a guest that rewrites 512 MiB as fast as it can gets done in the 30 s after the command.
 //	storage  A first checkpoint and an eager restart, on the disk and without help from the page cache, with one worker
 //	         and with all. The peers are a direct write and read, and mapped-ram with multifd.
+//	floors   The agent's processor time for the same two, beside that of the stages that they cannot do without. The
+//	         experiment itself takes the guest's memory through these stages, with one thread for each processor.
+//	rollback Only the repeated rollback of three guests, with the agent's processor time.
+//
+// In the last two parts, the binary of -other takes turns with the one that is measured.
 package main
 
 import (
@@ -41,26 +46,27 @@ type options struct {
 	work                     time.Duration
 	json                     bool
 	guestDir, scratch, newer string
-	fermata                  string
+	fermata, other           string
 }
 
 var parts = map[string]func(context.Context, options, *document) error{
 	"sizes": measureSizes, "slow": measureSlow, "cluster": measureCluster, "work": measureWork,
-	"storage": measureStorage,
+	"storage": measureStorage, "floors": measureFloors, "rollback": measureRollback,
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "restart a small guest once: shows that the experiment works, but measures little")
-	sizes := fs.String("memory", "512,4096", "`list` of the guest's sizes, in MiB; slow and storage use the first")
+	sizes := fs.String("memory", "512,4096", "`list` of the guest's sizes, in MiB; only sizes uses more than the first")
 	chosen := fs.String("parts", "sizes,slow,cluster,work", "`list` of the parts to run")
 	fs.IntVar(&o.n, "n", 3, "number of measurements of each arm; fast arms have three times as many")
 	fs.DurationVar(&o.work, "work", 30*time.Second, "`time` for which the part work counts")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for repositories and images")
 	fs.StringVar(&o.newer, "qemu-newer", "build/qemu-newer/"+result.QEMU, "`binary` with mapped-ram; empty: none")
-	fs.StringVar(&o.fermata, "fermata", "", "absolute path of the `binary` for the part storage; default: build one")
+	fs.StringVar(&o.fermata, "fermata", "", "absolute path of the `binary` to measure; default: build one")
+	fs.StringVar(&o.other, "other", "", "absolute path of a `binary` with which floors and rollback compare it")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
 			o.n, *sizes, *chosen, o.newer = 1, strconv.Itoa(leastMiB), "sizes", ""
@@ -74,7 +80,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		o.parts = strings.Split(*chosen, ",")
 		if slices.ContainsFunc(o.parts, func(p string) bool { return parts[p] == nil }) {
-			return fmt.Errorf("-parts %s: want some of sizes, slow, cluster, work and storage", *chosen)
+			return fmt.Errorf("-parts %s: want some of sizes, slow, cluster, work, storage, floors and rollback", *chosen)
 		}
 		if o.n < 1 {
 			return errors.New("-n must be at least 1")

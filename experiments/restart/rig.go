@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,7 @@ type rig struct {
 func withRig(ctx context.Context, o options, use func(rig) error, args ...string) error {
 	lab, err := labrun.NewScratchOf(ctx, o.scratch, name, 1, func(l *labrun.Lab) {
 		l.Args = append(append(l.Args, "--node-memory", "16384"), args...)
+		l.Fermata = cmp.Or(o.fermata, l.Fermata)
 	})
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/experiments/guests"
 	"fermata/experiments/labrun"
 	"fermata/experiments/peer"
 	"fermata/experiments/printed"
@@ -47,12 +48,17 @@ type node struct {
 	checkpoint string
 }
 
-func measureStorage(ctx context.Context, o options, doc *document) error {
-	mib := o.sizesMiB[0]
-	app := filled(1, mib)
+// newStorage also returns the guest to measure.
+func newStorage(s series) (storage, guests.Cluster) {
+	app := filled(1, s.mib)
 	// The guest hardly writes, so that it leaves the processors to the agent, as QEMU's paused one does.
 	app.Writer.Rate, app.Writer.Step, app.Writer.Every = 0.5, 20*time.Millisecond, 20*time.Millisecond
-	s := storage{series: series{doc, "storage", mib}, bytes: int64(app.Writer.BallastMiB) << 20}
+	return storage{series: s, bytes: int64(app.Writer.BallastMiB) << 20}, app
+}
+
+func measureStorage(ctx context.Context, o options, doc *document) error {
+	mib := o.sizesMiB[0]
+	s, app := newStorage(series{doc, "storage", mib})
 	withNode := func(suffix string, prefix []string, use func(*node) error) error {
 		lab, err := labrun.NewScratchOf(ctx, o.scratch, name, 1, func(l *labrun.Lab) {
 			l.Args, l.Prefix = append(l.Args, "--node-memory", "16384"), append(l.Prefix, prefix...)
@@ -144,20 +150,30 @@ func (s storage) cycle(n *node) step {
 		steps := append([]step{
 			evict(filepath.Join(n.Dir, "repository")),
 			s.costed(n, armEager, n.back(name, 1, api.WayEager, "restart", name, "--eager")),
-			n.do("checkpoints", "delete", n.checkpoint, "--yes"), n.do("repo", "prune", "--yes"), pause(settle),
-			s.costed(n, armFirst, func(ctx context.Context) error {
-				var taken printed.Checkpoint
-				err := n.Command(ctx, io.Discard, &taken, "checkpoint", name, "--full", "-o", "json")
-				if n.checkpoint = taken.ID; err == nil && int64(taken.StoredBytes) < s.bytes {
-					err = fmt.Errorf("%s has stored %d bytes, less than the ballast of %d", taken.ID, taken.StoredBytes, s.bytes)
-				}
-				return err
-			}),
+			n.empty, s.costed(n, armFirst, s.first(n)),
 		}, stop...)
 		if n.suffix == "" {
 			steps = append(append(steps, s.timed(armLazy, n.back(name, 1, api.WayLazy, "restart", name, "--lazy"))), stop...)
 		}
 		return inOrder(ctx, steps...)
+	}
+}
+
+// empty empties the repository.
+func (n *node) empty(ctx context.Context) error {
+	return inOrder(ctx, n.do("checkpoints", "delete", n.checkpoint, "--yes"), n.do("repo", "prune", "--yes"),
+		pause(settle))
+}
+
+// first takes a checkpoint into the empty repository.
+func (s storage) first(n *node) step {
+	return func(ctx context.Context) error {
+		var taken printed.Checkpoint
+		err := n.Command(ctx, io.Discard, &taken, "checkpoint", name, "--full", "-o", "json")
+		if n.checkpoint = taken.ID; err == nil && int64(taken.StoredBytes) < s.bytes {
+			err = fmt.Errorf("%s has stored %d bytes, less than the ballast of %d", taken.ID, taken.StoredBytes, s.bytes)
+		}
+		return err
 	}
 }
 

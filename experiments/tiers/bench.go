@@ -115,6 +115,19 @@ func (b *bench) written() (mean float64, err error) {
 	return mean, nil
 }
 
+// agentsTime returns the processor time that the agents have used.
+func (b *bench) agentsTime() (time.Duration, error) {
+	var pids []int
+	for _, node := range nodes {
+		pid, err := b.lab.AgentPID(node)
+		if err != nil {
+			return 0, err
+		}
+		pids = append(pids, pid)
+	}
+	return labrun.CPUTime(pids)
+}
+
 func (b *bench) awaitWritten(ctx context.Context, goal float64) error {
 	return labrun.Poll(ctx, budget, "the guests to write", func() (bool, error) {
 		now, err := b.written()

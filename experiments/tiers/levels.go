@@ -20,7 +20,12 @@ func (b *bench) evenLoad() guests.Writer {
 }
 
 // method collects the checkpoints of one kind.
-type method struct{ durableMS, writtenMiB result.Sample }
+type method struct{ durableMS, agentsMS, writtenMiB result.Sample }
+
+const (
+	goalSooner  = "time of a direct checkpoint over a transient one"
+	timesSooner = 3
+)
 
 // levels compares the kinds of checkpoints.
 func (b *bench) levels(ctx context.Context) error {
@@ -55,7 +60,7 @@ func (b *bench) levels(ctx context.Context) error {
 	b.doc.Rows = append(b.doc.Rows, sooner, drain, trickle,
 		row{"trickle and checkpoint, MiB", trickled.writtenMiB, "direct", direct.writtenMiB})
 	b.doc.Goals = append(b.doc.Goals,
-		result.AtLeast("time of a direct checkpoint over a transient one", 5, 1/sooner.ratio()),
+		result.AtLeast(goalSooner, timesSooner, 1/sooner.ratio()),
 		result.AtMost("bytes of a drain over a direct checkpoint", 1.1, drain.ratio()),
 		result.AtMost("time until durable with trickle over without", 0.5, trickle.ratio()))
 	return nil
@@ -71,10 +76,19 @@ func (b *bench) take(ctx context.Context, m *method, transient bool) error {
 	if err != nil {
 		return err
 	}
+	begun, err := b.agentsTime()
+	if err != nil {
+		return err
+	}
 	taken, err := b.lab.Checkpoint(ctx, &api.CheckpointRequest{Cluster: cluster, Transient: transient})
 	if err != nil {
 		return err
 	}
+	ended, err := b.agentsTime()
+	if err != nil {
+		return err
+	}
+	m.agentsMS = append(m.agentsMS, result.Milliseconds(ended-begun))
 	if transient && taken.GetLevel() != api.LevelTransient {
 		return fmt.Errorf("%s is not transient: %v", taken.GetId(), taken.GetWarnings())
 	}

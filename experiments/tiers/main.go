@@ -5,6 +5,9 @@
 // idle and busy take ten transient checkpoints a second, in turns with none. The part steady takes them for ten minutes
 // while the guests write 16 MiB a second, with a drain each minute. The guests, both nodes, the coordinator and etcd
 // share the processors of one machine.
+//
+// The part sooner takes only transient and direct checkpoints, also with the binary of -other, and adds the processor
+// time of the agents.
 package main
 
 import (
@@ -28,6 +31,7 @@ func main() { os.Exit(result.Main(name, run)) }
 
 var parts = map[string]func(*bench, context.Context) error{
 	"levels": (*bench).levels, "idle": (*bench).idle, "busy": (*bench).busy, "steady": (*bench).steady,
+	"sooner": (*bench).sooner,
 }
 
 type options struct {
@@ -38,6 +42,7 @@ type options struct {
 	length   time.Duration
 	json     bool
 	binary   string
+	other    string
 	guestDir string
 	scratch  string
 }
@@ -48,10 +53,11 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	quick := fs.Bool("quick", false, "show that the experiment works, but measure nothing")
 	list := fs.String("parts", "levels,idle,busy,steady", "`list` of parts")
 	fs.IntVar(&o.n, "n", 4, "turns of each method")
-	fs.IntVar(&o.loadMiB, "mib", 64, "memory that each guest rewrites between two checkpoints of the part levels")
+	fs.IntVar(&o.loadMiB, "mib", 64, "memory that each guest rewrites between two checkpoints of levels and sooner")
 	fs.DurationVar(&o.window, "window", 3*time.Second, "length of a turn in the parts idle and busy")
 	fs.DurationVar(&o.length, "for", 10*time.Minute, "length of the part steady")
 	fs.StringVar(&o.binary, "fermata", "", "absolute `path` of the binary to measure (default: build one)")
+	fs.StringVar(&o.other, "other", "", "absolute `path` of a binary with which the part sooner compares it")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guest's kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for all files")
 	o.json, err = result.ParseFlags(fs, args, func() error {
@@ -64,7 +70,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		o.parts = strings.Split(*list, ",")
 		for _, part := range o.parts {
 			if parts[part] == nil {
-				return fmt.Errorf("-parts: %q is none of levels, idle, busy, steady", part)
+				return fmt.Errorf("-parts: %q is none of levels, idle, busy, steady, sooner", part)
 			}
 		}
 		return nil
