@@ -125,7 +125,7 @@ func TestSendAhead_SendsAgainWhatThePartnerLosesMeanwhile(t *testing.T) {
 	p.replicated(r.finish())
 }
 
-func TestSendAhead_NoticesATierThatIsMovedAwayMeanwhile(t *testing.T) {
+func TestSendAhead_NoticesATierThatIsCoveredMeanwhile(t *testing.T) {
 	p := newPair(t)
 	p.replicated(p.round(noise(100)))
 	r := p.begin()
@@ -134,6 +134,7 @@ func TestSendAhead_NoticesATierThatIsMovedAwayMeanwhile(t *testing.T) {
 		return p.partner.Status().GetUsedBytes() > 1<<20
 	})
 	p.check(os.Rename(p.partner.dir, filepath.Join(t.TempDir(), "away")))
+	p.check(os.Mkdir(p.partner.dir, 0o700)) // as if another file system covered it
 	if _, err := r.finish(); err == nil {
 		t.Error("a copy counts that no restart could read")
 	}
