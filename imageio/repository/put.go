@@ -173,22 +173,51 @@ func (p *put) putLeaves(ctx context.Context) error {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	for todo.left > 0 {
-		wk, err := p.w.worker(ctx)
-		if err != nil {
-			return orFirst(g.Wait(), err)
+	jobs := make(chan leafJob)
+	for started := 0; todo.left > 0 && err == nil; {
+		var job leafJob
+		if job.wk, err = p.w.worker(ctx); err != nil {
+			break
 		}
-		i := todo.take(p.urgentLeaf()) // ask only now, because waiting for a worker takes time
-		old := p.oldPages(ctx, i)
-		g.Go(func() error {
-			defer func() { p.w.workers <- wk }()
-			if p.opt.Background != nil {
-				return p.opt.Background(func() error { return p.readLeaf(wk, i, old) })
-			}
-			return p.readLeaf(wk, i, old)
-		})
+		job.leaf = todo.take(p.urgentLeaf()) // ask only now, because waiting for a worker takes time
+		job.old = p.oldPages(ctx, job.leaf)
+		if started < cap(p.w.workers) {
+			started++
+			g.Go(func() error { return p.work(job, jobs) })
+			continue
+		}
+		select {
+		case jobs <- job:
+		case <-ctx.Done():
+			p.w.workers <- job.wk
+			err = context.Cause(ctx)
+		}
 	}
-	return g.Wait()
+	close(jobs)
+	return orFirst(g.Wait(), err)
+}
+
+// leafJob is a leaf to read, with the worker for that and the result of oldPages.
+type leafJob struct {
+	wk   *worker
+	leaf int
+	old  []object.ID
+}
+
+// work does a job and further ones, until one fails. A goroutine for each would have to grow its stack each time.
+func (p *put) work(job leafJob, further <-chan leafJob) (err error) {
+	read := func() error { return p.readLeaf(job.wk, job.leaf, job.old) }
+	for more := true; more; job, more = <-further {
+		if p.opt.Background != nil {
+			err = p.opt.Background(read)
+		} else {
+			err = read()
+		}
+		if p.w.workers <- job.wk; err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // orFirst returns first, the error that has cancelled the others, or err if it is nil.

@@ -363,12 +363,24 @@ func (w *Writer) finalise(p *pack.Writer) {
 		_ = p.Discard() // the first error is the one that matters
 		return
 	}
+	w.growIndex(len(objects))
 	ordinal := w.r.index.Add(p.ID(), objects)
 	w.pending.remove(objects)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.own[p.ID()] = ordinal
 	w.stored += uint64(size)
+}
+
+// growIndex makes room for as many objects as the Writer has stored, each time that their number has doubled. An index
+// that a round fills would otherwise grow by quarters, and move each object five times.
+func (w *Writer) growIndex(objectsInPack int) {
+	w.mu.Lock()
+	packs := len(w.own)
+	w.mu.Unlock()
+	if more := packs * objectsInPack; packs&(packs-1) == 0 && more > 0 && more > w.r.index.Len()/4 {
+		w.r.index.Reserve(more)
+	}
 }
 
 func (w *Writer) firstErr() error {
