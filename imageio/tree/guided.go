@@ -48,6 +48,9 @@ func (rd *Reader) Inherit(earlier *Reader) {
 	if rd.guided == nil || earlier.guided == nil || !slices.Equal(rd.Packs, earlier.Packs) {
 		return
 	}
+	if earlier.copies != nil || len(earlier.moved) > 0 { // its index may know packs without their objects
+		return
+	}
 	rd.Index, rd.runs, rd.files, rd.added = earlier.Index, earlier.runs, earlier.files, earlier.added
 	rd.guided.learnt, rd.guided.room = earlier.guided.learnt, earlier.guided.room
 }

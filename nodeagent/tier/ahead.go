@@ -63,6 +63,16 @@ func (src *Source) SendAhead(ctx context.Context, epoch uint64, t round.Transien
 	}
 }
 
+// hasEnded reports whether the call has failed before complete, perhaps long ago.
+func (a *ahead) hasEnded() bool {
+	select {
+	case <-a.done:
+		return true
+	default:
+		return false
+	}
+}
+
 // complete sends the part, and those of packs that were not written since SendAhead. It returns the partner's answer.
 func (a *ahead) complete(p part, packs []pack.ID) (*api.KeepPartReply, error) {
 	a.last.Store(&ending{p, packs})

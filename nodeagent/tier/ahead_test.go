@@ -108,6 +108,17 @@ func TestSendAhead_BeginsAgainWithThePartnersNextAgent(t *testing.T) {
 	p.replicated(r.finish())
 }
 
+func TestSendAhead_AsksAPartnerAgainThatWasSilentEarlier(t *testing.T) {
+	p := newPair(t)
+	r := p.halfway()
+	p.server.Stop()
+	r.put(noise(2 * window))
+	<-p.source.ahead.done
+	p.source.ahead.err = errSilent // which would take ten seconds to provoke
+	p.serve(p.partner.Register, ServerOption())
+	p.replicated(r.finish())
+}
+
 func TestSendAhead_CountsForNothingWithoutAnAnswer(t *testing.T) {
 	p := newPair(t)
 	r := p.halfway()

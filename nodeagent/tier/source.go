@@ -114,8 +114,8 @@ func (src *Source) choosePartner(t round.Transient) {
 func (src *Source) sendFirst(
 	ctx context.Context, p part, keep rules.Keep, packs []pack.ID,
 ) (*api.KeepPartReply, error) {
-	if src.ahead != nil {
-		// Any other failure may be long past, or that of a partner which does not know StreamPart.
+	if src.ahead != nil && !src.ahead.hasEnded() {
+		// Any other failure may be that of a partner which has been replaced, or does not know StreamPart.
 		if reply, err := src.ahead.complete(p, packs); err == nil || errors.Is(err, errSilent) {
 			return reply, err
 		}
