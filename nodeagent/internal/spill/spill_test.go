@@ -60,7 +60,8 @@ func TestPiece_ComesBackUnlessTheDiskHasChangedIt(t *testing.T) {
 		onDisk := make([]byte, 2*PieceBytes)
 		_, err := raw(t, intact).ReadAt(onDisk, 0)
 		must(t, err)
-		if bytes.Contains(onDisk, []byte(secret)) == encrypt || bytes.Equal(onDisk[:64], onDisk[PieceBytes:][:64]) == encrypt {
+		alike := bytes.Equal(onDisk[:64], onDisk[PieceBytes:][:64])
+		if bytes.Contains(onDisk, []byte(secret)) == encrypt || alike == encrypt {
 			t.Errorf("with encryption %t, the disk has %q and %q", encrypt, onDisk[:16], onDisk[PieceBytes:][:16])
 		}
 		if names, _ := os.ReadDir(d.cfg.Dir); len(names) > 0 {
