@@ -468,3 +468,33 @@ func TestWaiting_PassesOverTheNodeOfAFailedRestartOnlyIfItsGuestsHaveNotRun(t *t
 		})
 	}
 }
+
+func TestWaiting_GetsNoSecondCopyFromTheNextLeader(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2")
+	for _, a := range l.agents {
+		a.Amend(func(n *api.NodeInfo) { n.Bridges = []string{"br0"} })
+	}
+	c := l.ready(0)
+	cordon := func(on bool) {
+		if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: on}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cordon(true)
+	c.runOpen("a")
+	c.leave("n1")
+	l.agents["n2"].Inject(coordinatortest.Release, coordinatortest.HangAfter())
+	cordon(false)
+	l.await("the guest runs on n2", func() bool { return len(l.agents["n2"].Running("web")) > 0 })
+	c.comeBack("n1")
+	next := l.standby(1)
+	l.cut["n2"]()
+	l.election.Depose()
+	l.await("the next leader has decided", func() bool {
+		web, _ := next.GetCluster(t.Context(), &api.GetClusterRequest{Name: "web"})
+		return strings.Contains(web.GetReason(), "not fenced") || len(l.agents["n1"].Guests("web")) > 0
+	})
+	if len(l.agents["n1"].Guests("web")) > 0 {
+		t.Errorf("the guest exists twice: %v", l.guests("web"))
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -74,14 +75,20 @@ func (r *Raise) Fail(cause error) error {
 func (r *Raise) tearDown(cause error) error {
 	r.Logger.Warn("start or restart failed, ending its guests", "cluster", r.Into, "epoch", r.Epoch(), "reason", cause)
 	state, reason := api.ClusterState_CLUSTER_STATE_STOPPED, cause.Error()
-	destroyErr := r.Deployer.Destroy(r.Term.Context(), r.incarnation, inventory.Places(r.mayHaveGuests()))
+	asked := inventory.Places(r.mayHaveGuests())
+	failures := r.Deployer.DestroyEach(r.Term.Context(), r.incarnation, asked)
+	hasConfirmed := func(node string) bool {
+		i := slices.IndexFunc(asked, func(n deploy.Node) bool { return n.Name == node })
+		return i >= 0 && failures[i] == nil
+	}
+	destroyErr := errors.Join(failures...)
 	if destroyErr != nil {
 		state = api.ClusterState_CLUSTER_STATE_BROKEN
 		reason = fmt.Sprintf("%s; ending the guests also failed: %s", cause, destroyErr)
 	}
 	err := r.Term.End(r.Into, r.op, func(c *store.Cluster) error {
-		if destroyErr != nil && !r.unreleased {
-			c.NoteUnended(c.AssignedNodes())
+		if !r.unreleased {
+			c.NoteUnended(slices.DeleteFunc(c.AssignedNodes(), hasConfirmed))
 		}
 		return store.Settle(state, reason)(c)
 	})

@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -177,4 +178,13 @@ func (o continuation) endUnfenced(ctx context.Context, c store.Cluster, s *spec.
 	err := fault.New(fault.Unavailable, "its old guests are not fenced, and may still reach the world: %s",
 		text.OneLine(why))
 	return fault.WithHint(err, "if their node is off, run fermata restart "+c.Name)
+}
+
+// unfinished is a continuation of another leader, whose guests may run on a node that is silent by now. It fails
+// instead of making a new plan, so that the next continuation knows that node.
+type unfinished struct{ *restart }
+
+func (o unfinished) plan(ctx context.Context) error {
+	changed := fault.New(fault.Unavailable, "the leader has changed during its restart")
+	return failed(ctx, o.up, cmp.Or[error](o.up.Look(ctx, nil), changed))
 }

@@ -18,6 +18,7 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/fencing"
 )
 
 // restart is the operation that restarts a cluster from a checkpoint.
@@ -123,7 +124,19 @@ func (r *Runner) reviveRestart(rec store.Operation) (operation, error) {
 	return o, nil
 }
 
-func (r *restart) recover(ctx context.Context) error { return r.carryOn(ctx, r.up, r) }
+func (r *restart) recover(ctx context.Context) error {
+	if !r.up.Automatic || r.up.Phase() != incarnate.Touched {
+		return r.carryOn(ctx, r.up, r)
+	}
+	c, err := r.Store.Cluster(ctx, r.cluster)
+	if err != nil {
+		return err
+	}
+	if c.Waits() && c.Fencing == fencing.Off {
+		return r.carryOn(ctx, r.up, unfinished{r})
+	}
+	return r.carryOn(ctx, r.up, r)
+}
 
 func (r *restart) plan(ctx context.Context) error {
 	err := failed(ctx, r.up, r.choose(ctx))
