@@ -3,6 +3,7 @@ package results
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"io/fs"
 	"maps"
@@ -135,12 +136,15 @@ type wanted struct {
 
 // place finds the spot of a file, and reports whether its data is needed.
 func (f *fetcher) place(it item, c content) (wanted, bool) {
-	s, err := f.host.spotFor(it, f.host.holds(c))
-	if err == nil && !s.same {
-		return wanted{it, c, s}, true
-	}
-	if err == nil {
-		err = f.host.adopt(it, s)
+	var s spot
+	err := error(errOvertaken)
+	// The adoption of another name of the same file, or by another job, changes its time.
+	for tries := 0; tries < 3 && errors.Is(err, errOvertaken); tries++ {
+		if s, err = f.host.spotFor(it, f.host.holds(c)); err == nil && !s.same {
+			return wanted{it, c, s}, true
+		} else if err == nil {
+			err = f.host.adopt(it, s)
+		}
 	}
 	f.count(c.Data.Bytes())
 	f.ended(it, s, err)
