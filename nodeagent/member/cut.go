@@ -209,20 +209,19 @@ func (s *session) drained(ctx context.Context, g *guestCut, undrained uint32, er
 // stop pauses a guest and empties its sockets. Frames that the guest has not consumed return to the
 // front of those held for it. Frames that it has sent are read and forwarded. After that, the guest
 // has passed the cut.
-func (s *session) stop(ctx context.Context, g *guestCut) (err error) {
+func (s *session) stop(ctx context.Context, g *guestCut) error {
 	if err := s.guard(ctx, g); err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			_ = wire.FreeWrites(g.Guest) // the guest may have ended
-		}
-	}()
 	g.phase = stopped
 	g.times.begin(stepStop)
 	switch err := g.Machine.Stop(ctx); {
 	case errors.Is(err, vmm.ErrIOError):
 		return s.node.Host.StallFault(ctx, s.cluster, g.Guest)
+	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
+		// QEMU may be waiting for a slow receiver. Only the pause budget is worth the frame that this may cost.
+		_ = wire.FreeWrites(g.Guest)
+		return err
 	case err != nil:
 		return err
 	}
