@@ -13,6 +13,7 @@ import (
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/pacer"
 	"fermata/protocol/round"
+	"fermata/vmm/qemu"
 )
 
 // Mode auto may prolong a pause by these fractions of the pause budget and of the guests' own timeout.
@@ -55,15 +56,33 @@ func (s *session) trackers() (all []pages.Tracker) {
 	return all
 }
 
-// usage is how long the threads of a guest have run, how long they have waited for a processor, and for how much of
-// their run they were in the host's kernel.
+// usage is how long the threads of a guest have run, how long they have waited for a processor, and how long its
+// vCPUs were in the host's kernel. Other threads are there to read the disks for the checkpoint.
 type usage struct{ ran, waited, system time.Duration }
+
+// beginUsage takes the reading with which a round begins.
+func (s *session) beginUsage(ctx context.Context, g *guestCut) {
+	if m, can := g.Machine.(vcpuLister); can && !s.pages.Lean {
+		ctx, cancel := context.WithTimeout(ctx, readyPauseBudget) // later steps say why a QEMU does not answer
+		defer cancel()
+		g.vcpuThreads, _ = m.VCPUThreads(ctx) // without them, the estimate is lower
+	}
+	g.usage = s.usageOf(g)
+}
+
+type vcpuLister interface {
+	VCPUThreads(ctx context.Context) ([]int, error)
+}
+
+var _ vcpuLister = (*qemu.Machine)(nil)
 
 // usageOf returns zero in a lean round, for which the reading would cost too much.
 func (s *session) usageOf(g *guestCut) (u usage) {
 	if !s.pages.Lean {
 		u.ran, u.waited = scheduled(g.Machine.PID())
-		u.system = systemTime(g.Machine.PID())
+		for _, thread := range g.vcpuThreads {
+			u.system += systemTime(g.Machine.PID(), thread)
+		}
 	}
 	return u
 }
@@ -71,9 +90,9 @@ func (s *session) usageOf(g *guestCut) (u usage) {
 // tick is the unit of the times in /proc/PID/stat on x86-64.
 const tick = 10 * time.Millisecond
 
-// systemTime returns field 15 of proc_pid_stat(5), or 0.
-func systemTime(pid int) time.Duration {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // the process may have ended
+// systemTime returns field 15 of proc_pid_stat(5) for a thread, or 0.
+func systemTime(pid, thread int) time.Duration {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, thread)) // the process may have ended
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) < 13 {
 		return 0

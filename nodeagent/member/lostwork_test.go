@@ -2,6 +2,7 @@ package member
 
 import (
 	"os"
+	"runtime"
 	"testing"
 	"time"
 
@@ -48,17 +49,19 @@ func TestUsage_CountsOnlyUnusualWaiting(t *testing.T) {
 }
 
 func TestSystemTime_AgreesWithTheKernelsOtherCount(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
 	var used unix.Rusage
 	for time.Duration(used.Stime.Nano()) < 5*tick { // each call adds to it
-		if err := unix.Getrusage(unix.RUSAGE_SELF, &used); err != nil {
+		if err := unix.Getrusage(unix.RUSAGE_THREAD, &used); err != nil {
 			t.Fatal(err)
 		}
 	}
-	got, least := systemTime(os.Getpid()), time.Duration(used.Stime.Nano())-tick
-	if err := unix.Getrusage(unix.RUSAGE_SELF, &used); err != nil {
+	got, least := systemTime(os.Getpid(), unix.Gettid()), time.Duration(used.Stime.Nano())-tick
+	if err := unix.Getrusage(unix.RUSAGE_THREAD, &used); err != nil {
 		t.Fatal(err)
 	}
-	if most := time.Duration(used.Stime.Nano()); got < least || got > most || systemTime(1<<30) != 0 {
+	if most := time.Duration(used.Stime.Nano()); got < least || got > most || systemTime(1<<30, 1) != 0 {
 		t.Errorf("%s, want %s to %s, and nothing for a process that has ended", got, least, most)
 	}
 }

@@ -71,7 +71,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		if err := s.borrow(ctx, g); err != nil {
 			return next, err
 		}
-		g.usage = s.usageOf(g)
+		s.beginUsage(ctx, g)
 	}
 	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
 		if err := r.node.Lazy.AwaitOverlays(ctx, g, lazyPatience); err != nil {

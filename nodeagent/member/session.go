@@ -73,6 +73,8 @@ type guestCut struct {
 	tracker pages.Tracker // nil unless its memory is captured live
 	usage   usage         // when the round began
 
+	vcpuThreads []int // whose time usage counts
+
 	disks   []guest.Disk // that the checkpoint contains
 	volumes []*volume    // memory first
 	devices devstate.Captured

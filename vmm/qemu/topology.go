@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -107,6 +108,26 @@ func (c Config) memoryObject(i int) string {
 	return jsonArgument(object)
 }
 
+type vcpu struct {
+	Index  int `json:"cpu-index"`
+	Thread int `json:"thread-id"`
+}
+
+func (m *Machine) vcpus(ctx context.Context) (all []vcpu, _ error) {
+	err := m.monitor.Execute(ctx, "query-cpus-fast", nil, &all)
+	return all, err
+}
+
+// VCPUThreads returns the IDs of the threads that run the guest's processors, each once.
+func (m *Machine) VCPUThreads(ctx context.Context) (threads []int, _ error) {
+	vcpus, err := m.vcpus(ctx)
+	for _, v := range vcpus {
+		threads = append(threads, v.Thread)
+	}
+	slices.Sort(threads)
+	return slices.Compact(threads), err
+}
+
 // Pin binds each vCPU to its processor in Config.Pinning. Call it after QEMU has joined its final control group,
 // because a move to another cpuset undoes it. QEMU's other threads stay free.
 func (m *Machine) Pin(ctx context.Context) error {
@@ -114,11 +135,8 @@ func (m *Machine) Pin(ctx context.Context) error {
 	if len(pins) == 0 {
 		return nil
 	}
-	var vcpus []struct {
-		Index  int `json:"cpu-index"`
-		Thread int `json:"thread-id"`
-	}
-	if err := m.monitor.Execute(ctx, "query-cpus-fast", nil, &vcpus); err != nil {
+	vcpus, err := m.vcpus(ctx)
+	if err != nil {
 		return fmt.Errorf("pin guest %s: %w", m.Name(), err)
 	}
 	for _, v := range vcpus {
