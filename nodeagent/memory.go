@@ -5,7 +5,6 @@ import (
 
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/ram"
-	"fermata/vmm/qemu"
 )
 
 // AgentBytes bounds the memory that an agent needs in addition to its guests' memory. It is divided
@@ -16,7 +15,7 @@ import (
 //	index of pages that are stored already    half of the rest
 //
 // Each user enforces its own share. If a copy does not fit, the guest stays paused until its memory
-// is stored. If pre-images have filled their share, a guest that writes to its memory waits.
+// is stored. If pre-images have filled their share, they are spilled, or a guest that writes waits.
 // Senders of frames wait. Packs that do not fit into the index are not used for deduplication.
 //
 // The index of the packs that a restart reads has no share, because a limit could only refuse the
@@ -28,7 +27,7 @@ const minShare = 32 << 20
 
 // divideMemory applies the defaults of all sizes of memory, and returns what it has divided.
 func (c *Config) divideMemory() (ram.Node, error) {
-	dirs := ram.FindDirs(c.MemoryDir, c.Tier.Dir, c.GuestMemory == qemu.MemoryAnonymous)
+	dirs := ram.FindDirs(c.MemoryDir, c.Tier.Dir, c.GuestMemory.ExpectAnonymous(c.MemoryDir))
 	node, err := ram.Measure(dirs, guest.NewHost(guest.Config{StateDir: c.StateDir}).GuestsDir(), c.Tier.Bytes)
 	if err != nil {
 		return node, err

@@ -46,6 +46,11 @@ func (k MemoryKind) Anonymous(info probe.Info, memoryDir string) bool {
 	})
 }
 
+// ExpectAnonymous is Anonymous for a caller that has not probed QEMU. It assumes one with the standard features.
+func (k MemoryKind) ExpectAnonymous(memoryDir string) bool {
+	return k.Anonymous(probe.Info{HasXenSave: true}, memoryDir)
+}
+
 // AnonymousIsHuge reports whether QEMU's anonymous memory gets transparent huge pages, for which it asks
 // (Documentation/admin-guide/mm/transhuge.rst).
 func AnonymousIsHuge() bool {

@@ -36,9 +36,9 @@ other. If one fails, those before it keep running.
 
 A branch is a cluster like any other, but begins without policies for automatic
 checkpoints and recovery. Branches of one checkpoint on one node share their
-memory until they write to it. Guests with a vmgenid device learn that they are
-copies, and Linux then draws new random numbers. Remove a branch with "fermata
-down".
+memory until they write to it, unless it is anonymous or has huge pages. Guests
+with a vmgenid device learn that they are copies, and Linux then draws new
+random numbers. Remove a branch with "fermata down".
 
 For --on, --step-clock, --any-cpu-vendor, --lazy and --eager, see "fermata
 restart --help".`,

@@ -26,6 +26,7 @@ import (
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
 	"fermata/protocol/typed"
+	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/yama"
 )
@@ -205,6 +206,8 @@ func (c *checks) memory(f config.Agent, overdrafts []error) {
 	case st.Type != unix.TMPFS_MAGIC && st.Type != unix.HUGETLBFS_MAGIC:
 		problems = append(problems, problem("set memory_dir to a directory below /dev/shm",
 			"%s is on neither a tmpfs nor a hugetlbfs", f.MemoryDir))
+	case qemu.MemoryKind(f.GuestMemory).ExpectAnonymous(dir):
+		found = "anonymous"
 	case size > 0 && size>>20 < f.MemoryMiB && problems[1] == nil:
 		problems = append(problems, warning{problem("enlarge it with mount -o remount,size=…, or lower memory_mib",
 			"memory_mib is %d, but the file system of %s holds only %d MiB", f.MemoryMiB, f.MemoryDir, size>>20)})

@@ -2,12 +2,10 @@ package doctor
 
 import (
 	"cmp"
-	"context"
 
 	"fermata/cmd/internal/render"
 	"fermata/nodeagent"
 	"fermata/vmm/qemu"
-	"fermata/vmm/qemu/probe"
 )
 
 // These checks find settings that work, but make checkpoints expensive.
@@ -18,15 +16,11 @@ type guestMemory struct {
 	hugePageBytes               uint64 // of memory_dir
 }
 
-func (m machine) guestPages(ctx context.Context) finding {
-	info, err := probe.Binary(ctx, m.QEMU, nil)
-	if err != nil {
-		return warn("", "unknown without QEMU")
-	}
+func (m machine) guestPages() finding {
 	dir := Existing(cmp.Or(string(m.Agent.MemoryDir), shmDir))
 	accel, _ := qemu.ProbeAccel()
 	return guestMemory{
-		kvm: accel == qemu.KVM, anonymous: qemu.MemoryKind(m.Agent.GuestMemory).Anonymous(info, dir),
+		kvm: accel == qemu.KVM, anonymous: qemu.MemoryKind(m.Agent.GuestMemory).ExpectAnonymous(dir),
 		transparent: qemu.AnonymousIsHuge(), hugePageBytes: qemu.HugePageBytes(dir),
 	}.judge()
 }

@@ -181,7 +181,7 @@ func (m machine) checks() []check {
 		{"pidfd-getfd", false, quick(pidfdGetfd)},
 		{"shared-memory", true, quick(m.sharedMemory)},
 		{"huge-pages", false, quick(m.hugePages)},
-		{"guest-memory", false, m.guestPages},
+		{"guest-memory", false, quick(m.guestPages)},
 		{"spill", false, quick(m.spill)},
 		{"free-memory", false, quick(m.freeMemory)},
 		{"swap", false, quick(m.swap)},

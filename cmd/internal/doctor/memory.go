@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/render"
+	"fermata/vmm/qemu"
 )
 
 const (
@@ -38,7 +39,7 @@ func (m machine) sharedMemory() finding {
 	}
 	size, free := fs.Blocks*uint64(fs.Bsize), fs.Bavail*uint64(fs.Bsize)
 	text := fmt.Sprintf("%s free of %s on %s", render.Bytes(free), render.Bytes(size), dir)
-	if free < littleMemory {
+	if free < littleMemory && !qemu.MemoryKind(m.Agent.GuestMemory).ExpectAnonymous(dir) {
 		return warn("enlarge it (mount -o remount,size=…): it holds the memory of all guests", "%s", text)
 	}
 	return ok("%s", text)
