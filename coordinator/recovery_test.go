@@ -236,6 +236,14 @@ func TestFence_OutwaitsALeaseThatItWithholds(t *testing.T) {
 	l.timeouts = coordinator.Timeouts{Status: quick().Status}
 	c := l.ready(0)
 	c.governed("policies: {fence: isolate}")
+	for len(l.agents["n1"].Running("web")) != 1 { // on a busy machine, a node may miss the short timeout
+		if _, err := c.stopCluster("web"); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.startCluster("web"); err != nil {
+			t.Fatal(err)
+		}
+	}
 	c.mustCheckpoint("web")
 	l.agents["n2"].Inject(coordinatortest.Describe, coordinatortest.Hang())
 	var destroyed time.Time
