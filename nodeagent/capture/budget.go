@@ -21,9 +21,15 @@ type Budget struct {
 	spiller *spiller // nil: nothing is spilled; see SpillTo
 
 	mu      sync.Mutex
-	free    int64    // guarded by mu
-	idle    [][]byte // slabs that count as free; guarded by mu
-	offered int      // so many of the first ones are offered to the kernel; guarded by mu
+	free    int64      // guarded by mu
+	idle    int64      // number of slabs in the two stacks, which count as free; guarded by mu
+	warm    *slabStack // guarded by mu
+	offered *slabStack // to the kernel; guarded by mu
+}
+
+type slabStack struct {
+	top   []byte
+	below *slabStack
 }
 
 // NewBudget returns a budget of n bytes.
@@ -46,7 +52,7 @@ func (b *Budget) take(n int64) bool {
 	if n > b.free {
 		return false
 	}
-	for b.free -= n; int64(len(b.idle))*slabBytes > b.free; {
+	for b.free -= n; b.idle*slabBytes > b.free; {
 		unmapSlab(b.popIdle())
 	}
 	return true
@@ -64,7 +70,7 @@ func (b *Budget) takeSlab(floor int64) (bytes []byte) {
 	defer b.mu.Unlock()
 	switch {
 	case slabBytes > b.free-floor:
-	case len(b.idle) > 0:
+	case b.idle > 0:
 		bytes = b.popIdle()
 	default:
 		bytes = mapSlab()
@@ -73,27 +79,29 @@ func (b *Budget) takeSlab(floor int64) (bytes []byte) {
 	return bytes
 }
 
-// popIdle removes the slab that was used last. The caller holds mu.
-func (b *Budget) popIdle() []byte {
-	last := len(b.idle) - 1
-	bytes := b.idle[last]
-	b.idle, b.offered = b.idle[:last], min(b.offered, last)
+// popIdle removes a slab, a warm one if possible. The caller holds mu.
+func (b *Budget) popIdle() (bytes []byte) {
+	if b.idle--; b.warm != nil {
+		bytes, b.warm = b.warm.top, b.warm.below
+	} else {
+		bytes, b.offered = b.offered.top, b.offered.below
+	}
 	return bytes
 }
 
 func (b *Budget) giveSlab(bytes []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.idle, b.free = append(b.idle, bytes), b.free+slabBytes
+	b.warm, b.idle, b.free = &slabStack{bytes, b.warm}, b.idle+1, b.free+slabBytes
 }
 
 // offerIdle lets the kernel take the pages of idle slabs, until they are written to again (MADV_FREE in madvise(2)).
 func (b *Budget) offerIdle() {
 	for more := true; more; {
 		b.mu.Lock()
-		if more = b.offered < len(b.idle); more {
-			_ = unix.Madvise(b.idle[b.offered], unix.MADV_FREE) // otherwise they stay, within the budget
-			b.offered++
+		if more = b.warm != nil; more {
+			_ = unix.Madvise(b.warm.top, unix.MADV_FREE) // otherwise they stay, within the budget
+			b.warm, b.offered = b.warm.below, &slabStack{b.warm.top, b.offered}
 		}
 		b.mu.Unlock()
 	}
