@@ -2,11 +2,11 @@ package main
 
 import (
 	"crypto/rand"
-	"errors"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
+
+	"fermata/internal/machinetest"
 )
 
 func TestLanes_TakeEachNewPageThroughAllStages(t *testing.T) {
@@ -16,15 +16,12 @@ func TestLanes_TakeEachNewPageThroughAllStages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dir, content := t.TempDir(), make([]byte, 7<<20) // noise, zeros, and pages that compress
-	_, _ = rand.Read(content[:3<<20])                // never fails
+	dir, content := machinetest.MemoryDir(t), make([]byte, 7<<20) // noise, zeros, and pages that compress
+	_, _ = rand.Read(content[:3<<20])                             // never fails
 	for at := 5 << 20; at < len(content); at += 4 << 10 {
 		_, _ = rand.Read(content[at:][:16])
 	}
-	all, err := newLanes(dir, dir)
-	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
-		t.Skipf("the temporary directory allows no direct I/O: %v", err)
-	}
+	all, err := newLanes(machinetest.DiskDir(t), dir)
 	must(err)
 	defer all.close()
 	path := filepath.Join(dir, "memory")
