@@ -23,7 +23,7 @@ func headlines(kept results) (string, error) {
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
 - A guest with one vCPU that rewrites 512 MiB at random and at full speed loses %s ms of work to a checkpoint,
   %s ms if it is paused for the copy, and %s ms to QEMU's background snapshot.
-- A guest with 4 GiB of data that writes 20 MiB/s answers %s ms after the command for a lazy restart from the page cache,
+- A guest with 4 GiB of data that writes 20 MiB/s answers %s ms after a lazy restart from the page cache begins,
   and has all its memory after %s s. With QEMU's mapped-ram, it answers after %s s.
 - In %s checkpoints and %s restarts of two guests, %s of %s datagrams were lost, duplicated or reordered.
 - After a node dies, four idle guests answer again in %s s, with the default lease of 10 s.
