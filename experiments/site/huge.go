@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"fermata/experiments/printed"
 )
@@ -12,6 +13,11 @@ const (
 	// mostFaults bounds the nested faults for each 2 MiB that a guest writes to between two checkpoints.
 	mostFaults = 4
 	leastHuge  = 0.95
+)
+
+var (
+	countingHuge = step{"counting huge pages and nested faults", true, (*site).keepHugePages}
+	hugeSteps    = append(slices.Clone(steps[:3]), countingHuge) // after those that install
 )
 
 // countScript prints, for all guests of a machine, the nested faults that KVM has mended, and their anonymous memory

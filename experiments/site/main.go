@@ -6,7 +6,7 @@
 // times under two layers of emulation mean nothing. The machines' clocks run at a third of real time, see
 // scripts/slowclock.c.
 //
-//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-walk STEPS] [-o json]
+//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-walk STEPS] [-o json]
 //
 // Run it as root, at the top of the source tree. It keeps the machines' root file system in build/site.
 package main
@@ -32,6 +32,7 @@ type options struct {
 	short   bool
 	hold    bool
 	reboot  bool
+	huge    bool
 	walk    int // steps of the random walk; 0: the usual run
 	seed    uint64
 }
@@ -45,6 +46,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	list := flags.String("kernels", "6.1,6.12", "Linux `versions` of the head and, if there are two, of a second node")
 	flags.BoolVar(&o.short, "short", false, "leave out the steps that take longest")
 	flags.BoolVar(&o.hold, "hold", false, "after a failure, keep the machines running until Ctrl-C")
+	flags.BoolVar(&o.huge, "huge", false, "only count the huge pages and nested faults of a new installation")
 	flags.BoolVar(&o.reboot, "reboot", false, "only reboot each machine under a cluster that spans both")
 	flags.IntVar(&o.walk, "walk", 0, "only take so many `steps` of experiments/walk under KVM, on the first kernel")
 	flags.Uint64Var(&o.seed, "seed", 4, "the seed of that walk")

@@ -45,7 +45,7 @@ var steps = []step{
 	{"installing Fermata by docs/install.md", false, (*site).install},
 	{"running fermata doctor", true, (*site).askDoctor},
 	{"running the first cluster of docs/install.md", true, (*site).tryFirstCluster},
-	{"counting huge pages and nested faults", true, (*site).keepHugePages},
+	countingHuge,
 	{"changing to shared memory", false, useMemory("shared")},
 	{"starting two Linux guests under KVM", false, (*site).startGuests},
 	{"asking systemd about the daemons", false, (*site).askSystemd},
@@ -90,6 +90,8 @@ func perform(ctx context.Context, o options, progress io.Writer) (shown []string
 		chosen = walkSteps
 	} else if s.reboot {
 		chosen = rebootSteps
+	} else if s.huge {
+		chosen = hugeSteps
 	}
 	for _, st := range chosen {
 		if st.long && s.short {
