@@ -90,8 +90,9 @@ func TestLateRefusal_StartsNoGuestBesideOneThatDoesNotEnd(t *testing.T) {
 
 // useTiers gives all nodes tiers.
 func (l *rig) useTiers() {
-	for _, a := range l.agents {
+	for name, a := range l.agents {
 		a.UseTier()
+		l.tiered = append(l.tiered, name)
 	}
 }
 

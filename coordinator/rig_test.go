@@ -53,6 +53,7 @@ type rig struct {
 	state    store.Store // what the coordinators use: store, unless a test puts a fault before it
 	election *coordinatortest.Election
 	agents   map[string]*coordinatortest.Agent
+	tiered   []string // nodes whose first registration may lack the tier that they have got since
 	disk     *coordinatortest.Disk
 	timeouts coordinator.Timeouts
 	leaseTTL time.Duration
@@ -241,6 +242,12 @@ func (c *client) awaitNodes() {
 	c.rig.t.Helper()
 	c.awaitLead()
 	c.rig.await("all nodes are registered", func() bool { return c.alive() == len(c.rig.agents) })
+	for _, name := range c.rig.tiered {
+		c.rig.await(name+" has registered its tier", func() bool {
+			nodes, err := c.rig.store.NodesNamed(c.rig.t.Context(), []string{name})
+			return err == nil && (len(nodes) == 0 || nodes[0].GetTier() != nil)
+		})
+	}
 }
 
 func (c *client) awaitLead() {
