@@ -65,7 +65,7 @@ func (s *site) keepHugePages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, next := range []string{"rollback", "restart --eager", "cluster stop"} {
+	for _, next := range []string{"rollback", "rollback --eager", "cluster stop"} {
 		now, err := s.countPages(ctx)
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (s *site) keepHugePages(ctx context.Context) error {
 			return err
 		}
 	}
-	s.show("guests keep their huge pages through a rollback and a restart")
+	s.show("guests keep their huge pages through a rollback in place, and one into new QEMUs")
 	return nil
 }
 
