@@ -21,7 +21,8 @@ const maxAsides = 100
 // Concurrency: safe for use by several goroutines.
 type host struct {
 	root     *os.Root
-	path     string // without symbolic links
+	link     func(from, to string) error // that of root, except in tests
+	path     string                      // without symbolic links
 	aside    string
 	user     int
 	baseline Baseline
@@ -53,7 +54,7 @@ func openHost(cfg Config) (*host, error) {
 		return nil, err
 	}
 	h := &host{
-		root: root, path: dir, aside: cfg.Aside, user: os.Getuid(),
+		root: root, link: root.Link, path: dir, aside: cfg.Aside, user: os.Getuid(),
 		baseline: cfg.Baseline, journal: readJournal(cfg.Journal),
 		owners: map[string]owner{}, dirs: map[string]string{".": "."}, modes: map[string]modeChange{},
 		outdated: map[string]bool{}, filled: map[string]bool{},

@@ -27,16 +27,20 @@ func (h *host) put(it item, s spot, create func(part string) error) error {
 	}
 	h.journal.add(it, s, made)
 	if s.there == nil {
-		return h.occupy(part, s.name)
+		if linked, err := h.occupy(part, s.name); linked || err != nil {
+			return err
+		}
 	}
-	if part, err = h.takeTurn(part, s.name); err != nil {
+	part, end, err := h.takeTurn(part, s.name)
+	if err != nil {
 		return err
 	}
+	defer end()
 	switch now, err := h.root.Lstat(s.name); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err
-	case copyMark(s.name, now) != copyMark(s.name, s.there):
+	case s.there == nil || copyMark(s.name, now) != copyMark(s.name, s.there):
 		return errOvertaken
 	case !h.mustKeep(it, s):
 		return h.root.Rename(part, s.name)
@@ -45,34 +49,38 @@ func (h *host) put(it item, s spot, create func(part string) error) error {
 			return err
 		}
 	}
-	return h.occupy(part, s.name)
+	if linked, err := h.occupy(part, s.name); linked || err != nil {
+		return err
+	}
+	return h.root.Rename(part, s.name)
 }
 
 // takeTurn keeps other jobs from replacing a file between our last look at it and our rename. It links part to a name
 // that all jobs agree on, and returns that. The turn ends when that name goes. Unlike a lock, a link excludes the jobs
-// of other machines on every shared file system.
-func (h *host) takeTurn(part, name string) (string, error) {
+// of other machines on every shared file system. Without hard links, it makes a directory of that name, which end
+// removes. If the job is killed meanwhile, the user has to.
+func (h *host) takeTurn(part, name string) (from string, end func(), _ error) {
 	turn := turnOf(name)
-	switch err := h.root.Link(part, turn); {
-	case err == nil:
-		return turn, nil
-	case errors.Is(err, fs.ErrExist) || h.has(turn):
-		return "", fault.New(fault.Exists, "another job is replacing it; if none is, remove %s", text.Shown(turn))
-	default: // the file system may have no hard links
-		return part, nil
+	if h.link(part, turn) == nil {
+		return turn, func() {}, nil
 	}
+	switch err := h.root.Mkdir(turn, 0o700); {
+	case errors.Is(err, fs.ErrExist):
+		return "", nil, fault.New(fault.Exists, "another job is replacing it; if none is, remove %s", text.Shown(turn))
+	case err != nil:
+		return "", nil, err
+	}
+	return part, func() { _ = h.root.Remove(turn) }, nil // if it stays, the next job names it
 }
 
-// occupy gives a result a vacant name. Unlike a rename, a link spares what another job has just put there.
-func (h *host) occupy(part, name string) error {
-	switch err := h.root.Link(part, name); {
-	case err == nil:
-		return nil
-	case errors.Is(err, fs.ErrExist) || h.has(name):
-		return errOvertaken
-	default: // the file system may have no hard links
-		return h.root.Rename(part, name)
+// occupy gives a result a vacant name, unless the file system has no hard links. Unlike a rename, a link spares what
+// another job has just put there.
+func (h *host) occupy(part, name string) (linked bool, _ error) {
+	err := h.link(part, name)
+	if err != nil && (errors.Is(err, fs.ErrExist) || h.has(name)) {
+		return false, errOvertaken
 	}
+	return err == nil, nil
 }
 
 // partOf returns the temporary name of a result. The next attempt chooses the same, and so removes what a kill has

@@ -2,10 +2,12 @@ package results
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 )
 
@@ -20,15 +22,31 @@ func (r *rig) otherJob(aside string) *host {
 }
 
 func TestPut_LetsOnlyOneOfTwoJobsReplaceAFile(t *testing.T) {
+	raceForNames(t, func(*host) {})
+}
+
+func TestPut_LetsOnlyOneOfTwoJobsWinWithoutHardLinks(t *testing.T) {
+	raceForNames(t, func(h *host) { h.link = func(string, string) error { return syscall.EPERM } })
+}
+
+// raceForNames lets two jobs put results in the places of 500 files, and under 500 vacant names.
+func raceForNames(t *testing.T, prepare func(*host)) {
 	r := newRig(t, "")
 	jobs := []*host{r.otherJob("key"), r.otherJob("key")}
 	jobs[1].user++
+	for _, h := range jobs {
+		prepare(h)
+	}
 	it := item{from: &survey{cfg: &Config{Replace: true}}}
-	for i := range 500 {
+	for i := range 1000 {
 		name := fmt.Sprint(i)
-		must(t, jobs[0].root.WriteFile(name, []byte("old"), 0o600))
-		there, err := jobs[0].root.Lstat(name)
-		must(t, err)
+		var there fs.FileInfo
+		if i%2 == 0 {
+			must(t, jobs[0].root.WriteFile(name, []byte("old"), 0o600))
+			var err error
+			there, err = jobs[0].root.Lstat(name)
+			must(t, err)
+		}
 		var written, ended sync.WaitGroup
 		var winners atomic.Int32
 		written.Add(len(jobs))
@@ -58,7 +76,7 @@ func TestCollect_RespectsTheTurnOfAnotherJobAndEndsItsOwn(t *testing.T) {
 	r.play(story{before: "echo 0 | tee ours theirs", in: "ours theirs", g1: "echo 1 | tee ours theirs"})
 	for name, h := range map[string]*host{"ours": r.otherJob(r.Aside), "theirs": r.otherJob("other")} {
 		must(t, h.root.WriteFile(h.partOf(name), nil, 0o600))
-		_, err := h.takeTurn(h.partOf(name), name)
+		_, _, err := h.takeTurn(h.partOf(name), name)
 		must(t, err)
 	}
 	if left := r.collect().Left; len(left) != 1 || left[0].Name != "theirs" {
@@ -93,7 +111,7 @@ func TestCollect_EndsATurnForANameThatNoResultWantsAnyMore(t *testing.T) {
 	made, err := killed.root.Lstat(killed.partOf("a"))
 	must(t, err)
 	killed.journal.add(item{from: &survey{cfg: &Config{}}}, spot{name: "a"}, made)
-	_, err = killed.takeTurn(killed.partOf("a"), "a")
+	_, _, err = killed.takeTurn(killed.partOf("a"), "a")
 	must(t, err)
 	killed.close()
 	r.sh("host", "echo user >a")
