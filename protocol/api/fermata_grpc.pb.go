@@ -160,7 +160,7 @@ type OperatorClient interface {
 	// get with the other calls.
 	Browse(ctx context.Context, in *BrowseRequest, opts ...grpc.CallOption) (*BrowseReply, error)
 	// HoldBench answers once, and then lasts until the caller or the leader's term ends. Meanwhile other such calls fail
-	// with class busy. So a benchmark can tell whether the cluster of another one is still in use.
+	// with class busy. A benchmark that holds this call therefore knows that no other benchmark is running.
 	HoldBench(ctx context.Context, in *HoldBenchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[HoldBenchReply], error)
 	// MeasureStorage has nodes write a file beside the repository's packs, all at once, and then read it, likewise.
 	MeasureStorage(ctx context.Context, in *MeasureStorageRequest, opts ...grpc.CallOption) (*MeasureStorageReply, error)
@@ -804,7 +804,7 @@ type OperatorServer interface {
 	// get with the other calls.
 	Browse(context.Context, *BrowseRequest) (*BrowseReply, error)
 	// HoldBench answers once, and then lasts until the caller or the leader's term ends. Meanwhile other such calls fail
-	// with class busy. So a benchmark can tell whether the cluster of another one is still in use.
+	// with class busy. A benchmark that holds this call therefore knows that no other benchmark is running.
 	HoldBench(*HoldBenchRequest, grpc.ServerStreamingServer[HoldBenchReply]) error
 	// MeasureStorage has nodes write a file beside the repository's packs, all at once, and then read it, likewise.
 	MeasureStorage(context.Context, *MeasureStorageRequest) (*MeasureStorageReply, error)

@@ -19,8 +19,8 @@ const (
 	alignment = 4096
 )
 
-// proof tells whether a piece has come back as it was. Its pages get their hashes only after that, so no later check
-// would notice damage.
+// proof is the checksum or GCM tag of a piece. The repository hashes pages only after they have been read back, so no
+// later check would notice damage.
 type proof struct {
 	crc    uint32
 	number uint64 // from which the nonce is made; 0: the piece is not encrypted
