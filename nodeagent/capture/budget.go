@@ -38,6 +38,15 @@ func NewBudget(n int64) *Budget { return &Budget{size: n, free: n} }
 // spared returns the part of the budget that is not spent on guesses, but left for pages that guests do write to.
 func (b *Budget) spared() int64 { return b.size / 4 }
 
+// guessFloor is spared for a cut that lasts. With a disk, it lies below what the spiller keeps free, or nothing would
+// be copied ahead once the budget is used up.
+func (b *Budget) guessFloor() int64 {
+	if reserve := b.spiller.reserve(); reserve > 0 {
+		return reserve / 2
+	}
+	return b.spared()
+}
+
 // Free returns how much memory is left, in bytes.
 func (b *Budget) Free() int64 {
 	b.mu.Lock()

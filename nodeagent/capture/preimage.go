@@ -114,11 +114,11 @@ func (p *pool) divide() bool {
 }
 
 // takeSlab takes a slab, or returns nil if the budget is used up. Unless it is certain that the guest will write to
-// the whole chunk, it leaves the spared part of the budget alone.
+// the whole chunk, it leaves a part of the budget alone.
 func (p *pool) takeSlab(certain bool) *slab {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !certain && p.budget.Free()+int64(len(p.spare)-1)*slabBytes < p.budget.spared() {
+	if !certain && p.budget.Free()+int64(len(p.spare)-1)*slabBytes < p.budget.guessFloor() {
 		return nil
 	}
 	bytes := p.pop(0)

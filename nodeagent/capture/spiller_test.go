@@ -80,6 +80,18 @@ func TestSpiller_LetsAWriterRewriteAllMemoryBeforeAnySweep(t *testing.T) {
 	}
 }
 
+func TestSpiller_LeavesRoomToCopyAheadOfAWriter(t *testing.T) {
+	m := filledMemory(t)
+	m.budget = newSpilling(t, 512, asItIs).Budget
+	others := m.budget.size - 2*spillReserve // which leaves less than the spared part
+	m.budget.take(others)
+	defer m.budget.give(others)
+	check(t, m.checkpoint(nothing, func() {
+		m.fill(0, maxUnits, 2)
+		waittest.Until(t, longPatience, "all chunks to be saved", func() bool { return m.stats().PeakBytes > ownBytes })
+	}))
+}
+
 func TestSpiller_IsExactBesideTheSweepsOfTwoGuests(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	budget := newSpilling(t, 4, asItIs)
