@@ -1,10 +1,10 @@
 package member
 
 import (
-	"fmt"
 	"os"
-	"path/filepath"
 	"time"
+
+	"fermata/nodeagent/internal/cputime"
 )
 
 // contention is a reading of counters that show how much the guests slow the agent down.
@@ -17,10 +17,9 @@ type contention struct {
 func (s *session) contention() contention {
 	c := contention{at: time.Now()}
 	for _, g := range s.guests {
-		ran, _ := scheduled(g.Machine.PID())
-		c.guestsRan += ran
+		c.guestsRan += cputime.Process(g.Machine.PID()).Ran
 	}
-	_, c.agentWaited = scheduled(os.Getpid())
+	c.agentWaited = cputime.Process(os.Getpid()).Waited
 	return c
 }
 
@@ -34,18 +33,4 @@ func (c contention) discount(before contention, estimate time.Duration) time.Dur
 		lost = elapsed / 2
 	}
 	return time.Duration(float64(estimate) * (1 - float64(max(lost, 0))/float64(elapsed)))
-}
-
-// scheduled returns how long the threads of a process have run, and how long they have waited for a processor
-// (Documentation/scheduler/sched-stats.rst).
-func scheduled(pid int) (ran, waited time.Duration) {
-	paths, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // fails only for a bad pattern
-	for _, path := range paths {
-		text, _ := os.ReadFile(path) // the thread may have ended
-		var r, w time.Duration
-		if _, err := fmt.Sscan(string(text), &r, &w); err == nil {
-			ran, waited = ran+r, waited+w
-		}
-	}
-	return ran, waited
 }

@@ -4,6 +4,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"fermata/nodeagent/internal/cputime"
 )
 
 func TestForecast(t *testing.T) {
@@ -70,7 +72,7 @@ func TestContention_DiscountsOnlyWhatTheGuestsHaveTaken(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat("/proc/self/schedstat"); err == nil {
-		if ran, _ := scheduled(os.Getpid()); ran <= 0 {
+		if ran := cputime.Process(os.Getpid()).Ran; ran <= 0 {
 			t.Errorf("this process has run for %s", ran)
 		}
 	}

@@ -1,15 +1,11 @@
 package member
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"fermata/nodeagent/capture"
+	"fermata/nodeagent/internal/cputime"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/pacer"
 	"fermata/protocol/round"
@@ -79,26 +75,13 @@ var _ vcpuLister = (*qemu.Machine)(nil)
 // usageOf returns zero in a lean round, for which the reading would cost too much.
 func (s *session) usageOf(g *guestCut) (u usage) {
 	if !s.pages.Lean {
-		u.ran, u.waited = scheduled(g.Machine.PID())
+		all := cputime.Process(g.Machine.PID())
+		u.ran, u.waited = all.Ran, all.Waited
 		for _, thread := range g.vcpuThreads {
-			u.system += systemTime(g.Machine.PID(), thread)
+			u.system += cputime.System(g.Machine.PID(), thread)
 		}
 	}
 	return u
-}
-
-// tick is the unit of the times in /proc/PID/stat on x86-64.
-const tick = 10 * time.Millisecond
-
-// systemTime returns field 15 of proc_pid_stat(5) for a thread, or 0.
-func systemTime(pid, thread int) time.Duration {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, thread)) // the process may have ended
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 13 {
-		return 0
-	}
-	ticks, _ := strconv.ParseInt(fields[12], 10, 64)
-	return time.Duration(ticks) * tick
 }
 
 func (u usage) since(before usage) usage {
@@ -114,7 +97,7 @@ func (u usage) since(before usage) usage {
 func (u usage) beyond(calm usage) time.Duration {
 	share := func(part, of time.Duration) float64 { return float64(part) / float64(max(of, 1)) }
 	waited := u.waited - time.Duration(float64(u.ran)*share(calm.waited, calm.ran))
-	system := u.system - time.Duration(float64(u.ran)*share(calm.system, calm.ran)) - 2*tick
+	system := u.system - time.Duration(float64(u.ran)*share(calm.system, calm.ran)) - 2*cputime.Tick
 	return max(waited, 0) + max(system, 0)
 }
 

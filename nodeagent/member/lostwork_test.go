@@ -1,13 +1,10 @@
 package member
 
 import (
-	"os"
-	"runtime"
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"fermata/nodeagent/internal/cputime"
 	"fermata/protocol/round"
 )
 
@@ -38,30 +35,12 @@ func TestUsage_CountsOnlyUnusualWaiting(t *testing.T) {
 		want  time.Duration
 	}{
 		"crowded":            {usage{110 * time.Second, 14 * time.Second, 11 * time.Second}, 3 * time.Second},
-		"calmer":             {usage{110 * time.Second, 10 * time.Second, 11*time.Second + tick}, 0},
-		"faulting":           {usage{110 * time.Second, 11 * time.Second, 13*time.Second + 2*tick}, 2 * time.Second},
+		"calmer":             {usage{110 * time.Second, 10 * time.Second, 11*time.Second + cputime.Tick}, 0},
+		"faulting":           {usage{110 * time.Second, 11 * time.Second, 13*time.Second + 2*cputime.Tick}, 2 * time.Second},
 		"a thread has ended": {usage{90 * time.Second, 11 * time.Second, 11 * time.Second}, 0},
 	} {
 		if got := tc.after.since(before).beyond(before); got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
-	}
-}
-
-func TestSystemTime_AgreesWithTheKernelsOtherCount(t *testing.T) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	var used unix.Rusage
-	for time.Duration(used.Stime.Nano()) < 5*tick { // each call adds to it
-		if err := unix.Getrusage(unix.RUSAGE_THREAD, &used); err != nil {
-			t.Fatal(err)
-		}
-	}
-	got, least := systemTime(os.Getpid(), unix.Gettid()), time.Duration(used.Stime.Nano())-tick
-	if err := unix.Getrusage(unix.RUSAGE_THREAD, &used); err != nil {
-		t.Fatal(err)
-	}
-	if most := time.Duration(used.Stime.Nano()); got < least || got > most || systemTime(1<<30, 1) != 0 {
-		t.Errorf("%s, want %s to %s, and nothing for a process that has ended", got, least, most)
 	}
 }

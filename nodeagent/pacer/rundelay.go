@@ -6,6 +6,8 @@ import (
 	"os"
 	"runtime"
 	"time"
+
+	"fermata/nodeagent/internal/cputime"
 )
 
 // runDelay measures the run-queue delay of processes: how long their threads are ready to run, but wait
@@ -15,13 +17,10 @@ import (
 type runDelay struct {
 	processes func() []int // returns their process IDs
 
-	at      time.Time     // when the last look began
-	cost    time.Duration // how long the last look took
-	threads map[int]times // at the last look
+	at      time.Time             // when the last look began
+	cost    time.Duration         // how long the last look took
+	threads map[int]cputime.Times // at the last look
 }
-
-// times is how long a thread has run since it was created, and how long it has waited for processors.
-type times struct{ ran, waited time.Duration }
 
 // load is what happened between two looks.
 type load struct {
@@ -45,14 +44,13 @@ func (d *runDelay) measure() (l load, ok bool) {
 	if since < max(lookEvery, time.Duration(float64(d.cost)/lookCost)) {
 		return l, false
 	}
-	now := map[int]times{}
+	now := map[int]cputime.Times{}
 	for _, pid := range d.processes() {
-		for _, tid := range threads(pid) {
-			t := threadTimes(pid, tid)
+		for tid, t := range cputime.Threads(pid) {
 			now[tid] = t
-			if before, known := d.threads[tid]; known && t.ran >= before.ran {
-				l.starved = max(l.starved, float64(t.waited-before.waited)/float64(since))
-				l.wanted += float64(t.ran-before.ran+t.waited-before.waited) / float64(since)
+			if before, known := d.threads[tid]; known && t.Ran >= before.Ran {
+				l.starved = max(l.starved, float64(t.Waited-before.Waited)/float64(since))
+				l.wanted += float64(t.Ran-before.Ran+t.Waited-before.Waited) / float64(since)
 			}
 		}
 	}
@@ -73,28 +71,4 @@ func runnable() (n int) {
 	var average float64
 	_, _ = fmt.Sscanf(string(b), "%f %f %f %d/", &average, &average, &average, &n)
 	return n
-}
-
-// threads returns the thread IDs of a process, or none if it has ended.
-func threads(pid int) (tids []int) {
-	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	if err != nil {
-		return nil
-	}
-	for _, e := range entries {
-		var tid int
-		if _, err := fmt.Sscan(e.Name(), &tid); err == nil {
-			tids = append(tids, tid)
-		}
-	}
-	return tids
-}
-
-// threadTimes returns the first two numbers of a thread's schedstat. They are 0 if the kernel does not count them.
-func threadTimes(pid, tid int) (t times) {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/schedstat", pid, tid)) // the thread may have ended
-	if _, err := fmt.Sscan(string(b), &t.ran, &t.waited); err != nil {
-		return times{}
-	}
-	return t
 }
