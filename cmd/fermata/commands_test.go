@@ -112,6 +112,7 @@ func TestMistakes_AreOneLine(t *testing.T) {
 		{"lab --dir x --nodes 101", 2, "--nodes 101: want 1 to 100"},
 		{"lab --dir x --node-memory 0", 2, "--node-memory 0"},
 		{"lab --dir x --node-capture -1", 2, "must not be negative"},
+		{"lab --dir x --guest-memory big", 2, `--guest-memory: "big" is not auto`},
 		{"certs issue --role king --name x", 2, `role "king"`},
 		{"certs issue --role agent", 2, `"name" not set`},
 	} {

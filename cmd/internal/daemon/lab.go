@@ -133,6 +133,7 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.BoolVar(&cfg.Encrypt, "encrypt", false, "encrypt checkpoints with DIR/repository.key")
 	f.Int64Var(&cfg.NodeMemoryMiB, "node-memory", 4096, "each node's memory for guests, in `MiB`")
 	f.Int64Var(&cfg.NodeCaptureMiB, "node-capture", 1024, "each node's memory for copies, in `MiB`")
+	f.StringVar(&cfg.GuestMemory, "guest-memory", "", "`kind` of memory: auto, huge, shared or anonymous")
 	f.Int64Var(&cfg.NodeScratchMiB, "node-scratch", 0, "limit of each node's scratch files, in `MiB`")
 	f.Int64Var(&cfg.NodeTierMiB, "tier", 0, "give each node a tier of this size, in `MiB`")
 	f.Int64Var(&cfg.StorageMiBPerS, "storage-rate", 0, "limit for each node's writes, in `MiB` per second")

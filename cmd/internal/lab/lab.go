@@ -70,6 +70,8 @@ type Config struct {
 	// Encrypt encrypts a new repository with the key in Dir, and creates the key if necessary.
 	Encrypt bool
 
+	GuestMemory string // guest_memory of each agent
+
 	NodeMemoryMiB  int64 // each node's memory for guests; default 4096
 	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024
 	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
@@ -162,6 +164,9 @@ func (c *Config) Validate() error {
 	}
 	if c.NodeMemoryMiB < 0 || c.NodeCaptureMiB < 0 || c.NodeScratchMiB < 0 {
 		errs = append(errs, errors.New("--node-scratch, --node-memory and --node-capture must not be negative"))
+	}
+	if err := qemu.MemoryKind(c.GuestMemory).Validate(); err != nil {
+		errs = append(errs, fmt.Errorf("--guest-memory: %w", err))
 	}
 	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces(), c.checkStorage(), c.checkNAT())...)
 }
@@ -326,6 +331,7 @@ type agentSettings struct {
 	MemoryMiB    int64    `yaml:"memory_mib"`
 	CaptureMiB   int64    `yaml:"capture_mib"`
 	ScratchMiB   int64    `yaml:"scratch_mib,omitempty"`
+	GuestMemory  string   `yaml:"guest_memory,omitempty"`
 
 	Bridges map[string]string `yaml:"bridges,omitempty"`
 
@@ -362,6 +368,7 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		// that user is root on this machine anyway.
 		AllowedPaths: []string{"/"},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
+		GuestMemory:  l.cfg.GuestMemory,
 		Tier:         l.tierSettings(name),
 		Storage:      l.storageSettings(),
 		JobsDir:      filepath.Join(dir, "jobs"),
