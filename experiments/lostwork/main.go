@@ -7,7 +7,8 @@
 //
 // With -capture and -storage-rate, the node is as HPC fills it: the guest rewrites more than the agent may buffer, and
 // the repository is slow. The limit is then the method direct-write, which is the time that the node's disk takes for
-// as many bytes. With -before, the modes are measured again with an earlier binary.
+// as many bytes. The repository is then in /dev/shm, because a site's is not on the node's disk either. With -other, the
+// mode auto is measured again with another binary.
 package main
 
 import (
@@ -24,6 +25,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/internal/release"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -48,8 +50,8 @@ const (
 	direct     = "direct-write"
 )
 
-// earlier follows the methods that were measured with the binary of -before.
-const earlier = "-before"
+// ofOther follows the methods that were measured with the binary of -other.
+const ofOther = "-other"
 
 var allMethods = []string{none, auto, live, stop, background, direct}
 
@@ -61,7 +63,8 @@ type options struct {
 	methods  []string
 	json     bool
 	binary   string
-	before   string
+	other    string
+	memory   string
 	labArgs  []string
 	guestDir string
 	scratch  string
@@ -72,11 +75,16 @@ func (o options) modes() []string {
 	return slices.DeleteFunc(slices.Clone(o.methods), func(m string) bool { return m == background })
 }
 
+// isFull reports whether the node is short of memory, and its repository slow.
+func (o options) isFull() bool { return len(o.labArgs) > 0 }
+
 func parseOptions(args []string, complaints io.Writer) (options, error) {
 	var o options
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "run one small guest: shows that the experiment works, but measures nothing")
+	full := fs.Bool("full", false, "short for -mib 1024 -capture 128 -storage-rate 100 -guest-memory anonymous -calm 1s "+
+		"-methods auto,direct-write -loads sequential:1,random:1")
 	loads := fs.String("loads", "sequential:1,sequential:2,random:1,random:2", "`list` of ORDER:VCPUS")
 	methods := fs.String("methods", strings.Join(allMethods, ","), "`list` of methods")
 	fs.IntVar(&o.n, "n", 3, "checkpoints in each of Fermata's modes")
@@ -86,7 +94,8 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	fs.StringVar(&o.binary, "fermata", "", "`path` of the binary to measure (default: build one)")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guest's kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for all files")
-	fs.StringVar(&o.before, "before", "", "`path` of an earlier binary to measure as well")
+	fs.StringVar(&o.other, "other", "", "`commit` or path of a binary with which to measure auto as well")
+	fs.StringVar(&o.memory, "guest-memory", "", "the lab's --guest-memory, except with the binary of -other")
 	for name, labFlag := range map[string]string{"capture": "--node-capture", "storage-rate": "--storage-rate"} {
 		fs.Func(name, "the lab's "+labFlag, func(value string) error {
 			o.labArgs = append(o.labArgs, labFlag, value)
@@ -95,6 +104,10 @@ func parseOptions(args []string, complaints io.Writer) (options, error) {
 	}
 	var err error
 	o.json, err = result.ParseFlags(fs, args, func() (err error) {
+		if *full {
+			o.loadMiB, o.labArgs = 1024, []string{"--node-capture", "128", "--storage-rate", "100"}
+			o.memory, o.calm, *methods, *loads = "anonymous", time.Second, auto+","+direct, "sequential:1,random:1"
+		}
 		if *quick {
 			o.n, o.peerN, o.loadMiB, *loads, *methods = 1, 1, 16, "sequential:1", auto
 		}
@@ -137,6 +150,7 @@ type row struct {
 	Slowest    result.Sample `json:"slowest"`               // lowest rate in 250 ms, over the usual one
 	UsualMiBPS result.Sample `json:"usual_mib_per_s"`
 	PauseMS    result.Sample `json:"pause_ms"`
+	FaultsMS   result.Sample `json:"faults_ms,omitempty"` // waited in write faults, according to the report
 	DurableMS  result.Sample `json:"durable_ms"`
 	AgentMS    result.Sample `json:"agent_ms,omitempty"` // processor time
 }
@@ -145,6 +159,9 @@ func (r *row) add(l loss, said taken) {
 	r.LostMS = append(r.LostMS, result.Milliseconds(l.lost))
 	r.Slowest, r.UsualMiBPS = append(r.Slowest, l.slowest), append(r.UsualMiBPS, math.Round(l.usual/mib))
 	r.PauseMS, r.DurableMS = append(r.PauseMS, said.MaxPauseMS), append(r.DurableMS, said.DurableMS)
+	for _, g := range said.Guests {
+		r.FaultsMS = append(r.FaultsMS, g.FaultWaitMS)
+	}
 	if said.MaxLostMS > 0 {
 		r.EstimateMS = append(r.EstimateMS, said.MaxLostMS)
 	}
@@ -160,6 +177,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	}
 	doc, err := labrun.Begin[row](ctx, name, o.guestDir)
 	if err != nil {
+		return err
+	}
+	if o.other, err = release.Find(ctx, o.other); err != nil {
 		return err
 	}
 	note := result.Notes(stderr)
@@ -178,10 +198,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	for _, l := range o.loads {
 		t := &trial{options: o, load: l, note: note, rows: map[string]*row{}}
 		if len(o.modes()) > 0 {
-			err = t.fermata(ctx, o.binary, "")
+			err = t.fermata(ctx, o.binary, "", o.modes())
 		}
-		if err == nil && o.before != "" {
-			err = t.fermata(ctx, o.before, earlier)
+		if err == nil && o.other != "" {
+			err = t.fermata(ctx, o.other, ofOther, []string{auto})
 		}
 		if err == nil && slices.Contains(o.methods, background) {
 			err = t.qemu(ctx)
@@ -191,11 +211,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		}
 		for _, m := range o.methods {
 			doc.Rows = append(doc.Rows, *t.rows[m])
-			if r := t.rows[m+earlier]; r != nil {
+			if r := t.rows[m+ofOther]; r != nil {
 				doc.Rows = append(doc.Rows, *r)
 			}
 		}
-		doc.Goals = append(doc.Goals, goals(t.rows, len(o.labArgs) > 0)...)
+		doc.Goals = append(doc.Goals, goals(t.rows, o.isFull())...)
 	}
 	return doc.Print(stdout, o.json, columns())
 }
@@ -239,6 +259,7 @@ func columns() []result.Column[row] {
 		{Name: "SLOWEST", Cell: func(r row) string { return r.Slowest.String() }},
 		{Name: "USUAL MiB/s", Cell: func(r row) string { return r.UsualMiBPS.String() }},
 		{Name: "PAUSE ms", Cell: func(r row) string { return r.PauseMS.String() }},
+		{Name: "FAULTS ms", Cell: func(r row) string { return r.FaultsMS.String() }},
 		{Name: "DURABLE ms", Cell: func(r row) string { return r.DurableMS.String() }},
 		{Name: "AGENT ms", Cell: func(r row) string { return r.AgentMS.String() }},
 	}

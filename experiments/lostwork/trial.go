@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -106,9 +107,21 @@ func (t *trial) writeDirectly() (err error) {
 }
 
 // fermata measures Fermata's modes in turns, with one guest. suffix follows the names of their rows.
-func (t *trial) fermata(ctx context.Context, binary, suffix string) (err error) {
+func (t *trial) fermata(ctx context.Context, binary, suffix string, modes []string) (err error) {
+	args := slices.Clone(t.labArgs)
+	if t.memory != "" && suffix == "" {
+		args = append(args, "--guest-memory", t.memory)
+	}
+	if t.isFull() {
+		dir, err := os.MkdirTemp("/dev/shm", "fermata-repository-")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }() // the result is known by then
+		args = append(args, "--repository", dir)
+	}
 	lab, err := labrun.NewScratchOf(ctx, t.scratch, name, 1, func(l *labrun.Lab) {
-		l.Fermata, l.Args = binary, append(l.Args, t.labArgs...)
+		l.Fermata, l.Args = binary, append(l.Args, args...)
 	})
 	if err != nil {
 		return err
@@ -141,14 +154,12 @@ func (t *trial) fermata(ctx context.Context, binary, suffix string) (err error) 
 		r.AgentMS = append(r.AgentMS, result.Milliseconds(after-before))
 		return said, errors.Join(err, errBefore, errAfter)
 	}
-	modes := t.modes()
 	for round := range t.n {
 		for i := range modes {
-			switch mode := modes[(i+round)%len(modes)]; {
-			case mode != direct:
-				err = t.measure(ctx, mode+suffix, console, func() (taken, error) { return checkpoint(mode) })
-			case suffix == "":
+			if mode := modes[(i+round)%len(modes)]; mode == direct {
 				err = t.writeDirectly()
+			} else {
+				err = t.measure(ctx, mode+suffix, console, func() (taken, error) { return checkpoint(mode) })
 			}
 			if err != nil {
 				return err

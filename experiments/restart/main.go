@@ -28,6 +28,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/internal/release"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -66,7 +67,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for repositories and images")
 	fs.StringVar(&o.newer, "qemu-newer", "build/qemu-newer/"+result.QEMU, "`binary` with mapped-ram; empty: none")
 	fs.StringVar(&o.fermata, "fermata", "", "absolute path of the `binary` to measure; default: build one")
-	fs.StringVar(&o.other, "other", "", "absolute path of a `binary` with which floors and rollback compare it")
+	fs.StringVar(&o.other, "other", "", "`commit` or path of a binary with which floors and rollback compare it")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
 			o.n, *sizes, *chosen, o.newer = 1, strconv.Itoa(leastMiB), "sizes", ""
@@ -141,6 +142,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	doc := &document{note: result.Notes(stderr)}
 	if doc.Document, err = labrun.Begin[row](ctx, name, o.guestDir, "cp", "cat", "qemu-img"); err != nil {
+		return err
+	}
+	if o.other, err = release.Find(ctx, o.other); err != nil {
 		return err
 	}
 	for _, part := range o.parts {

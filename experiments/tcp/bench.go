@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,14 +40,8 @@ func (b *bench) start(ctx context.Context) (err error) {
 	if !slices.ContainsFunc(b.arms, func(a string) bool { return strings.HasPrefix(a, prefixOther) }) {
 		return nil
 	}
-	if b.other == "" {
-		source, err := os.MkdirTemp(b.lab.Dir, "source-")
-		if err != nil {
-			return err
-		}
-		if b.other, err = release.Binary(ctx, baseline, source); err != nil {
-			return err
-		}
+	if b.other, err = release.Find(ctx, b.other); err != nil {
+		return err
 	}
 	b.otherLab, err = b.startLab(ctx, b.other)
 	return err

@@ -55,7 +55,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for the lab")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` of the guests' image")
 	fs.StringVar(&o.fermata, "fermata", "", "absolute `path` of the binary to measure (default: build one)")
-	fs.StringVar(&o.other, "other", "", "absolute `path` of the binary to compare with (default: build "+baseline+")")
+	fs.StringVar(&o.other, "other", baseline, "`commit` or path of the binary to compare with")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		o.arms = strings.Split(*arms, ",")
 		if *quick {

@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/internal/release"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 )
@@ -57,7 +58,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.DurationVar(&o.window, "window", 3*time.Second, "length of a turn in the parts idle and busy")
 	fs.DurationVar(&o.length, "for", 10*time.Minute, "length of the part steady")
 	fs.StringVar(&o.binary, "fermata", "", "absolute `path` of the binary to measure (default: build one)")
-	fs.StringVar(&o.other, "other", "", "absolute `path` of a binary with which the part sooner compares it")
+	fs.StringVar(&o.other, "other", "", "`commit` or path of a binary with which the part sooner compares it")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guest's kernel and RAM disk")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for all files")
 	o.json, err = result.ParseFlags(fs, args, func() error {
@@ -95,6 +96,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	doc, err := labrun.Begin[row](ctx, name, o.guestDir)
 	if err != nil {
+		return err
+	}
+	if o.other, err = release.Find(ctx, o.other); err != nil {
 		return err
 	}
 	for _, part := range o.parts {

@@ -59,6 +59,23 @@ func Binary(ctx context.Context, commit, scratch string) (string, error) {
 	return path, os.Rename(part, path)
 }
 
+// Find returns the absolute path of the binary that a flag names: by a path, or without a slash by a commit. It returns
+// nothing for nothing.
+func Find(ctx context.Context, named string) (path string, err error) {
+	switch {
+	case named == "":
+		return "", nil
+	case strings.Contains(named, "/"):
+		return filepath.Abs(named)
+	}
+	scratch, err := os.MkdirTemp("", "fermata-source-")
+	if err != nil {
+		return "", err
+	}
+	path, err = Binary(ctx, named, scratch)
+	return path, errors.Join(err, os.RemoveAll(scratch))
+}
+
 func run(ctx context.Context, dir, program string, args ...string) error {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = dir
