@@ -70,6 +70,20 @@ func TestTracker_MendsTheHugePagesThatItHasSplit(t *testing.T) {
 	m.wantHuge("after frequent cuts, and the first use of a hole")
 }
 
+func TestTracker_MendsLaterWhatItHadNoTimeFor(t *testing.T) {
+	m := hugeMemory(t, ownBytes/chunkBytes)
+	m.SetFine(true)
+	check(t, m.checkpoint(nothing, func() { m.scatter(2) }))
+	m.SetFine(false)
+	m.fill(0, ownPages, 3)
+	m.mendTime = 0
+	m.mustCheckpoint()
+	m.mendTime = mendTime
+	check(t, m.checkpoint(nothing, func() { m.scatter(4) }))
+	m.wantHuge("after a checkpoint before which nothing was written")
+	m.mustCheckpoint()
+}
+
 func TestTracker_NoticesTheFirstWriteToAHoleAmongHugePages(t *testing.T) {
 	m := hugeMemory(t, 1)
 	check(t, m.checkpoint(nothing, func() { m.fill(maxUnits+5, 1, 2) }))

@@ -67,7 +67,7 @@ type chunk struct {
 	faults uint32        // faults with small steps since the chunk was last protected; guarded by mu
 	hot    uint64        // the last Arm after which it belonged to a hot working set, or 0; guarded by mu
 	costly uint64        // the last cut that it has cost a whole copy because of the guest's writes, or 0; guarded by mu
-	split  bool          // the Tracker has split its huge page; guarded by mu
+	split  bool          // the Tracker has split its huge page, and it is not in Tracker.toMend; guarded by mu
 	opens  uint32        // how often units were opened; guarded by mu
 	wide   atomic.Bool   // all units are open
 	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0

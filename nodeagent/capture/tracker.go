@@ -106,6 +106,10 @@ type Tracker struct {
 	final     bool          // see SetFinal
 	known     knownSet      // see known.go
 
+	// Owned by the same goroutine; see huge.go:
+	mendTime time.Duration // the constant, except in tests
+	toMend   []chunkRef    // split huge pages for which no Arm has had time yet
+
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
 	err  error      // why tracking has ended; guarded by mu
@@ -160,7 +164,7 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 
 func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, faults: fd, budget: b, regions: regions, served: make(chan error, 1)}
-	t.ahead, t.leastHot = make(chan aheadJob, aheadQueue), leastHot
+	t.ahead, t.leastHot, t.mendTime = make(chan aheadJob, aheadQueue), leastHot, mendTime
 	t.stripes = stripesOf(regions, stripeChunks)
 	chunks := 0
 	for _, r := range regions {
@@ -311,7 +315,9 @@ func (t *Tracker) Arm(ctx context.Context, full bool) error {
 	if err := t.protectRest(ctx); err != nil {
 		return err
 	}
-	t.mendHugePages(ctx)
+	if err := t.mendHugePages(ctx); err != nil {
+		return err
+	}
 	t.leaveKnownOpen()
 	t.armed.Store(true)
 	if err := t.protectOpen(ctx); err != nil {
