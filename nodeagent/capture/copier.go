@@ -66,7 +66,7 @@ const bufferBudget = 5 * time.Second
 // Arm implements Volume. It prepares memory for the copy of guest memory, and does nothing for
 // disks.
 func (c *Copier) Arm(ctx context.Context, _ bool) error {
-	if !c.file.mappable() {
+	if !c.file.Memory {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, bufferBudget)
@@ -76,7 +76,7 @@ func (c *Copier) Arm(ctx context.Context, _ bool) error {
 		if err != nil {
 			return err
 		}
-		c.buffer, err = c.budget.Warm(ctx, f, c.file.Size)
+		c.buffer, err = c.budget.warmAt(ctx, f, c.file.Offset, c.file.Size)
 		return errors.Join(err, f.Close())
 	})
 	c.ready = err == nil

@@ -70,6 +70,28 @@ func TestCopier_HoldsWhatTheFileHeld(t *testing.T) {
 	}
 }
 
+func TestCopier_PreparesTheCopyOfAnonymousMemory(t *testing.T) {
+	m := trackOwn(t, true)
+	m.fill(0, 2*maxUnits, 1)
+	r, budget := m.regions[0], NewBudget(ownBytes)
+	c := budget.Copier(File{Name: "it", Path: r.file.Name(), Offset: r.base, Size: r.size, Memory: true}, nil)
+	defer func() { check(t, c.Disarm()) }()
+	if check(t, c.Arm(t.Context(), true)); budget.Free() > ownBytes-2*chunkBytes {
+		t.Error("Arm has left it to the pause to get memory")
+	}
+	m.fill(3*maxUnits, 1, 2)
+	instant, err := c.Fix(t.Context(), time.Second, Hidden{"it": extent.Of(extent.Extent{Len: pageBytes})})
+	check(t, err)
+	want, got := bytes.Clone(m.mem), make([]byte, ownBytes)
+	clear(want[:pageBytes])
+	m.fill(0, ownPages, 3)
+	objects, err := instant.Open(t.Context())
+	check(t, err)
+	if _, err := objects[0].ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the copy differs from the memory at the instant: %v", err)
+	}
+}
+
 // TestCopier_StoresWhatDoesNotFit checks that a file that does not fit into the budget is stored
 // during the pause, and no object is left to be read.
 func TestCopier_StoresWhatDoesNotFit(t *testing.T) {

@@ -20,9 +20,10 @@ import (
 type Warm struct {
 	budget *Budget
 	taken  int64 // bytes taken from budget
+	base   int64 // offset of the guest's memory in its file
 	size   int64
 	mem    []byte // memory for the copy; nil once the Copy owns it, or after Close
-	src    []byte // mapping of the guest's memory file
+	src    []byte // mapping of the file; nil with a base, as for the memory of a process, which cannot be mapped
 }
 
 // Warm prepares a copy of the first size bytes of f, while the guest may run. size must be a
@@ -30,16 +31,23 @@ type Warm struct {
 //
 // On error it has released all memory. It returns ErrOverBudget if the copy does not fit.
 func (b *Budget) Warm(ctx context.Context, f *os.File, size int64) (*Warm, error) {
-	w, err := b.reserve(f, size)
+	return b.warmAt(ctx, f, 0, size)
+}
+
+// warmAt is Warm for memory from offset base on.
+func (b *Budget) warmAt(ctx context.Context, f *os.File, base, size int64) (*Warm, error) {
+	w, err := b.reserve(f, base, size)
 	if err != nil {
 		return nil, err
 	}
-	data, err := descriptor.Data(f, 0, size)
+	data, err := descriptor.Data(f, base, size)
 	if err == nil {
 		err = eachPiece(ctx, data, func(e extent.Extent) error {
 			// Kernels before 5.14 do not support this. The pause is then longer.
 			_ = unix.Madvise(w.mem[e.Off:e.End()], unix.MADV_POPULATE_WRITE)
-			_ = unix.Madvise(w.src[e.Off:e.End()], unix.MADV_POPULATE_READ)
+			if w.src != nil {
+				_ = unix.Madvise(w.src[e.Off:e.End()], unix.MADV_POPULATE_READ)
+			}
 			return nil
 		})
 	}
@@ -50,19 +58,19 @@ func (b *Budget) Warm(ctx context.Context, f *os.File, size int64) (*Warm, error
 }
 
 // reserve takes memory from the budget and maps the copy and its source.
-func (b *Budget) reserve(f *os.File, size int64) (_ *Warm, err error) {
+func (b *Budget) reserve(f *os.File, base, size int64) (_ *Warm, err error) {
 	if size%pageBytes != 0 || size == 0 {
 		return nil, fmt.Errorf("copy %d bytes of %s: not whole pages", size, f.Name())
 	}
-	data, err := descriptor.Data(f, 0, size)
+	data, err := descriptor.Data(f, base, size)
 	if err != nil {
 		return nil, err
 	}
-	w := &Warm{budget: b, size: size}
+	w := &Warm{budget: b, base: base, size: size}
 	if err := w.take(data.Bytes(), f); err != nil {
 		return nil, err
 	}
-	if w.mem, err = mapAnonymous(size); err == nil {
+	if w.mem, err = mapAnonymous(size); err == nil && base == 0 {
 		w.src, err = mapFile(f, size)
 	}
 	if err != nil {
@@ -90,7 +98,7 @@ func (w *Warm) Copy(ctx context.Context, f *os.File, hidden extent.Set) (_ *Copy
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	data, err := descriptor.Data(f, 0, w.size)
+	data, err := descriptor.Data(f, w.base, w.size)
 	if err != nil {
 		return nil, err
 	}
@@ -99,6 +107,10 @@ func (w *Warm) Copy(ctx context.Context, f *os.File, hidden extent.Set) (_ *Copy
 		return nil, err
 	}
 	err = eachPiece(ctx, data, func(e extent.Extent) error {
+		if w.src == nil {
+			_, err := f.ReadAt(w.mem[e.Off:e.End()], w.base+e.Off)
+			return err
+		}
 		for off := e.Off; off < e.End(); off += pageBytes {
 			if p := w.src[off : off+pageBytes]; !isZero(p) {
 				copy(w.mem[off:off+pageBytes], p)
