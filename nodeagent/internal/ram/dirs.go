@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,16 +17,27 @@ type Dirs struct {
 }
 
 // FindDirs looks at the file systems of memory_dir and tier.dir, which need not exist yet. tier may be empty.
-// anonymous says that the memory of guests is not in files.
+// anonymous says that the memory of new guests is not in files. That of an earlier agent's guests may be.
 func FindDirs(memory, tier string, anonymous bool) Dirs {
 	d := Dirs{Memory: memory}
 	if _, is := tmpfsOf(tier); is {
 		d.tier = tier
 	}
-	if !anonymous {
+	if !anonymous || holdsGuests(memory) {
 		d.rival = tier
 	}
 	return d
+}
+
+// holdsGuests reports whether memory_dir has files with the memory of guests.
+func holdsGuests(memory string) bool {
+	files, _ := sumFiles(memory, func(name string, _ *unix.Stat_t) int64 {
+		if IsShared(name) || strings.HasPrefix(filepath.Ext(name), ".ram") { // as vmm/qemu names them
+			return 1
+		}
+		return 0
+	})
+	return files > 0
 }
 
 // commonBytes returns the present size of the tmpfs that holds both guests and tier, or 0 if there is no such limit.

@@ -65,6 +65,17 @@ func TestAccount_PromisesTheRoomOfATmpfsOnce(t *testing.T) {
 	}
 }
 
+func TestFindDirs_GuardsTheFilesOfEarlierGuestsAmongAnonymousOnes(t *testing.T) {
+	for _, name := range []string{"g.ram", "g.ram1"} {
+		dirs := onOneTmpfs(t)
+		guest := filepath.Join(dirs.Memory, "c.g")
+		must(t, os.MkdirAll(guest, 0o700), os.WriteFile(filepath.Join(guest, name), nil, 0o600))
+		if FindDirs(dirs.Memory, dirs.tier, true).commonBytes() == 0 {
+			t.Errorf("the tier may take the room of %s", name)
+		}
+	}
+}
+
 func TestNode_LeavesRoomForTheTier(t *testing.T) {
 	for _, c := range []struct {
 		tier, common, guests int64
