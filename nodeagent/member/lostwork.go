@@ -88,7 +88,8 @@ func (u usage) since(before usage) usage {
 	if u.ran < before.ran || u.waited < before.waited { // threads have ended
 		return usage{}
 	}
-	return usage{u.ran - before.ran, u.waited - before.waited, u.system - before.system}
+	// A reading lacks the vCPUs if QEMU has not named them.
+	return usage{u.ran - before.ran, u.waited - before.waited, max(u.system-before.system, 0)}
 }
 
 // beyond returns how much longer the threads have waited, and have been in the kernel, than for the same work in calm

@@ -30,17 +30,25 @@ func TestHotPause(t *testing.T) {
 
 func TestUsage_CountsOnlyUnusualWaiting(t *testing.T) {
 	before := usage{ran: 100 * time.Second, waited: 10 * time.Second, system: 10 * time.Second}
+	const tick = cputime.Tick
 	for name, tc := range map[string]struct {
 		after usage
 		want  time.Duration
 	}{
 		"crowded":            {usage{110 * time.Second, 14 * time.Second, 11 * time.Second}, 3 * time.Second},
-		"calmer":             {usage{110 * time.Second, 10 * time.Second, 11*time.Second + cputime.Tick}, 0},
-		"faulting":           {usage{110 * time.Second, 11 * time.Second, 13*time.Second + 2*cputime.Tick}, 2 * time.Second},
+		"calmer":             {usage{110 * time.Second, 10 * time.Second, 11*time.Second + tick}, 0},
+		"faulting":           {usage{110 * time.Second, 11 * time.Second, 13*time.Second + 2*tick}, 2 * time.Second},
 		"a thread has ended": {usage{90 * time.Second, 11 * time.Second, 11 * time.Second}, 0},
 	} {
 		if got := tc.after.since(before).beyond(before); got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
+	}
+}
+
+func TestUsage_BlamesNothingForAReadingWithoutVCPUs(t *testing.T) {
+	last, begun := usage{ran: time.Hour, system: time.Minute}, usage{ran: time.Hour + time.Second}
+	if got := (usage{ran: time.Second}).beyond(begun.since(last)); got != 0 {
+		t.Errorf("%s of work count as lost", got)
 	}
 }
