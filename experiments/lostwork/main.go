@@ -147,11 +147,11 @@ type row struct {
 
 	LostMS     result.Sample `json:"lost_ms"`
 	EstimateMS result.Sample `json:"estimate_ms,omitempty"` // lost_ms according to the checkpoint's report
-	Slowest    result.Sample `json:"slowest"`               // lowest rate in 250 ms, over the usual one
-	UsualMiBPS result.Sample `json:"usual_mib_per_s"`
-	PauseMS    result.Sample `json:"pause_ms"`
+	Slowest    result.Sample `json:"slowest,omitempty"`     // lowest rate in 250 ms, over the usual one
+	UsualMiBPS result.Sample `json:"usual_mib_per_s,omitempty"`
+	PauseMS    result.Sample `json:"pause_ms,omitempty"`
 	FaultsMS   result.Sample `json:"faults_ms,omitempty"` // waited in write faults, according to the report
-	DurableMS  result.Sample `json:"durable_ms"`
+	DurableMS  result.Sample `json:"durable_ms,omitempty"`
 	AgentMS    result.Sample `json:"agent_ms,omitempty"` // processor time
 }
 

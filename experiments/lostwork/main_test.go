@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"io"
 	"math"
 	"testing"
@@ -19,6 +20,12 @@ func TestLong_Lostwork(t *testing.T) {
 	}
 	if r := doc.Rows[0]; len(r.LostMS) != 1 || len(r.EstimateMS) != 1 || r.EstimateMS[0] < r.PauseMS[0] {
 		t.Errorf("row %+v: want one loss, and an estimate that includes the pause", r)
+	}
+}
+
+func TestRow_OfADirectWriteCanBeRecorded(t *testing.T) {
+	if _, err := json.Marshal(row{Method: direct, LostMS: []float64{1}}); err != nil {
+		t.Error(err)
 	}
 }
 
