@@ -13,27 +13,35 @@ var answers = map[string]table{
 		{"ratio", median("ratio")},
 		{"n", samples("pause_ms")},
 	}},
-	"lostwork": {result: "lostwork", command: "lostwork -methods auto,stop,background-snapshot -peer-n 1",
-		by: []string{"order", "vcpus"}, columns: []column{
+	"lostwork": {result: "lostwork",
+		command: "lostwork -methods auto,stop,background-snapshot -n 9 -peer-n 1",
+		by:      []string{"order", "vcpus"}, columns: []column{
 			{"writes", label("order")},
 			{"vCPUs", label("vcpus")},
 			{"default, ms", only("method=auto", spread("lost_ms"))},
-			{"of that paused, ms", only("method=auto", median("pause_ms"))},
-			{"`--mode stop`, ms", only("method=stop", spread("lost_ms"))},
-			{"n", only("method=auto", samples("lost_ms"))},
-			{"QEMU's background snapshot (once), ms", only("method=background-snapshot", median("lost_ms"))},
+			{"paused", only("method=auto", median("pause_ms"))},
+			{"reported", only("method=auto", median("estimate_ms"))},
+			{"`--mode stop`", only("method=stop", spread("lost_ms"))},
+			{"QEMU's background snapshot (once)", only("method=background-snapshot", median("lost_ms"))},
 		}},
-	"tiers": {result: "tiers", command: "tiers -parts levels,idle,busy", named: []line{
-		{"time of a transient checkpoint, ms", "figure=transient checkpoint, ms"},
-		{"data that its drain stores, MiB", "figure=drain, MiB"},
-		{"time of a checkpoint with `--trickle`, ms", "figure=checkpoint after trickle, ms"},
-		{"data stored with `--trickle`, MiB", "figure=trickle and checkpoint, MiB"},
-		{"speed of a busy guest with `--transient 100ms`, MiB/s", "figure=busy guest's work, MiB/s"},
+	"sooner": {result: "sooner", command: "tiers -parts sooner -n 9", where: "figure=transient checkpoint, ms",
+		columns: []column{
+			{"transient, ms", spread("value")},
+			{"direct, ms", spread("beside")},
+		}},
+	"floors": {result: "floors", command: "restart -parts floors -memory 1024 -n 9", named: []line{
+		{"first checkpoint", "arm=first checkpoint, processor"},
+		{"its stages", "arm=first checkpoint, sum of the stages"},
+		{"eager restart", "arm=restart --eager, processor"},
+		{"its stages", "arm=restart --eager, sum of the stages"},
+	}, columns: []column{{"s/GiB", spread("values")}}},
+	"bare": {result: "bare", command: "tcp -arms bare-taps,bare-default -n 9", named: []line{
+		{"Linux bridge", "arm=bare-taps"},
+		{"Fermata", "arm=bare-default"},
 	}, columns: []column{
-		{"with the feature", spread("value")},
-		{"without", spread("beside")},
-		{"ratio", ratio("value", "beside")},
-		{"n", samples("value")},
+		{"MB/s", spread("mb_per_s")},
+		{"round trip, µs", spread("round_trip_us")},
+		{"processor, s/GB", spread("data_plane_s_per_gb")},
 	}},
 	"restart": {result: "restart", command: "restart -parts sizes -memory 512,4096 -n 2", named: []line{
 		{"`fermata rollback`, repeated", "arm=rollback, repeated"},
@@ -56,7 +64,7 @@ var answers = map[string]table{
 			{"last guest answers, s", spread("answered_s")},
 			{"n", samples("noticed_s")},
 		}},
-	"tcp": {result: "tcp", command: "tcp", named: []line{
+	"tcp": {result: "tcp", command: "tcp -arms taps,default,1500,bridged", named: []line{
 		{"plain QEMU on a Linux bridge", "arm=taps"},
 		{"Fermata's network, between two nodes", "arm=default"},
 		{"the same with `mtu: 1500`", "arm=1500"},
@@ -80,19 +88,5 @@ var answers = map[string]table{
 		{"lost", sum("lost")},
 		{"otherwise wrong", sum("doubled", "reordered", "corrupt", "broken")},
 		{"longest TCP stall, ms", only("wire=tcp", largest("gap_ms"))},
-	}},
-	"store": {result: "store", command: "store", named: []line{
-		{"Fermata with s2", "tool=fermata s2"},
-		{"the same, encrypted", "tool=fermata s2, encrypted"},
-		{"Fermata with zstd", "tool=fermata zstd"},
-		{"restic", "tool=restic"},
-		{"borg", "tool=borg"},
-		{"`zstd -1`", "tool=zstd -1"},
-		{"compressed qcow2", "tool=qcow2 -c"},
-	}, columns: []column{
-		{"store, MB/s", only("step=full", spread("mb_per_s"))},
-		{"restore, MB/s", only("step=restore", spread("mb_per_s"))},
-		{"n", only("step=full", samples("mb_per_s"))},
-		{"three checkpoints, MB", only("step=next", medianIn(1e6, "stored_bytes"))},
 	}},
 }

@@ -16,6 +16,31 @@ var details = map[string]table{
 			{"value", spread("value")},
 			{"earlier in the run", spread("beside")},
 		}},
+	"tiers": {result: "tiers", command: "tiers -parts levels,idle,busy", named: []line{
+		{"data that a drain stores, MiB", "figure=drain, MiB"},
+		{"time of a checkpoint with `--trickle`, ms", "figure=checkpoint after trickle, ms"},
+		{"data stored with `--trickle`, MiB", "figure=trickle and checkpoint, MiB"},
+		{"speed of a busy guest with `--transient 100ms`, MiB/s", "figure=busy guest's work, MiB/s"},
+	}, columns: []column{
+		{"with the feature", spread("value")},
+		{"without", spread("beside")},
+		{"ratio", ratio("value", "beside")},
+		{"n", samples("value")},
+	}},
+	"store": {result: "store", command: "store", named: []line{
+		{"Fermata with s2", "tool=fermata s2"},
+		{"the same, encrypted", "tool=fermata s2, encrypted"},
+		{"Fermata with zstd", "tool=fermata zstd"},
+		{"restic", "tool=restic"},
+		{"borg", "tool=borg"},
+		{"`zstd -1`", "tool=zstd -1"},
+		{"compressed qcow2", "tool=qcow2 -c"},
+	}, columns: []column{
+		{"store, MB/s", only("step=full", spread("mb_per_s"))},
+		{"restore, MB/s", only("step=restore", spread("mb_per_s"))},
+		{"n", only("step=full", samples("mb_per_s"))},
+		{"three checkpoints, MB", only("step=next", medianIn(1e6, "stored_bytes"))},
+	}},
 	"pause": {result: "pause", command: "pause -n 10 -boots 1", plot: true,
 		by: []string{"method"}, columns: []column{
 			{"method", label("method")},
@@ -79,6 +104,12 @@ var details = map[string]table{
 			{"arm", label("arm")},
 			{"unit", label("unit")},
 			{"value", spread("values")},
+		}},
+	"rollback": {result: "rollback", command: "restart -parts rollback -n 3", by: []string{"arm"},
+		where: "arm=rollback, repeated|rollback, repeated, processor", columns: []column{
+			{"arm", label("arm")},
+			{"ms", spread("values")},
+			{"n", samples("values")},
 		}},
 	"wire": {result: "wire", command: "wire", by: []string{"arm"}, columns: []column{
 		{"path", label("arm")},
