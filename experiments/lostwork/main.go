@@ -7,8 +7,8 @@
 //
 // With -capture and -storage-rate, the node is as HPC fills it: the guest rewrites more than the agent may buffer, and
 // the repository is slow. The limit is then the method direct-write, which is the time that the node's disk takes for
-// as many bytes. The repository is then in /dev/shm, because a site's is not on the node's disk either. With -other, the
-// mode auto is measured again with another binary.
+// as many bytes. The repository is then in /dev/shm, because a site's is not on the node's disk either. With -other,
+// the mode auto is measured again with another binary.
 package main
 
 import (

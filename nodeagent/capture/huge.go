@@ -13,8 +13,8 @@ import (
 // A transparent huge page of anonymous memory stays whole as long as it is protected and opened only as a whole. One of
 // shared memory is split by the first protection, and on hugetlbfs a unit is a huge page anyway.
 
-// mendTime bounds how long an Arm joins huge pages. Each costs a copy under a lock of the whole process, so more threads
-// would not help.
+// mendTime bounds how long an Arm joins huge pages. Each costs a copy under a lock of the whole process, so more
+// threads would not help.
 const mendTime = 10 * time.Second
 
 // readFrom prepares a region of anonymous memory in which no page is missing.

@@ -266,7 +266,8 @@ func (l *Sender) acknowledge(last uint64) error {
 		return frame.ErrClosed
 	}
 	if last+1 < l.first || last >= l.first+uint64(l.sent) {
-		return fmt.Errorf("ack of record %d, but only records %d to %d are in flight: %w", last, l.first, l.first+uint64(l.sent)-1, frame.ErrMalformed)
+		return fmt.Errorf("ack of record %d, but only records %d to %d are in flight: %w",
+			last, l.first, l.first+uint64(l.sent)-1, frame.ErrMalformed)
 	}
 	for l.first <= last {
 		// An acknowledgement may overtake the write: it may be for an earlier connection, or come from a faulty peer.
