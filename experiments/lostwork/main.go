@@ -200,7 +200,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		if len(o.modes()) > 0 {
 			err = t.fermata(ctx, o.binary, "", o.modes())
 		}
-		if err == nil && o.other != "" {
+		if err == nil && o.other != "" && slices.Contains(o.methods, auto) {
 			err = t.fermata(ctx, o.other, ofOther, []string{auto})
 		}
 		if err == nil && slices.Contains(o.methods, background) {
