@@ -85,7 +85,7 @@ func binaryOf(t *testing.T, commit string) string {
 	t.Helper()
 	building.Lock()
 	defer building.Unlock()
-	path, err := release.Binary(t.Context(), commit, t.TempDir())
+	path, err := release.Binary(t.Context(), commit)
 	must(t, err)
 	return path
 }

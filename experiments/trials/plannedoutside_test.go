@@ -57,7 +57,7 @@ func TestLong_Planned_Drains(t *testing.T) {
 		mustrun.Need(t, mustrun.Tools)
 		r := newRig(t, 4, "--bridge", bridge)
 		var err error
-		r.Fermata, err = release.Binary(t.Context(), "78b78aa6", t.TempDir())
+		r.Fermata, err = release.Binary(t.Context(), "78b78aa6")
 		r.check(err)
 		if got, _ := r.drainOften(2); got.Doubled == 0 {
 			t.Error("no datagram was received twice: the trial proves nothing")

@@ -36,9 +36,8 @@ func Unpack(ctx context.Context, commit, dir string) error {
 	return errors.Join(run(ctx, dir, "tar", "-xf", archive), os.Remove(archive))
 }
 
-// Binary returns the absolute path of a commit's program. Unless build/compat has it, it builds it in the empty
-// directory scratch.
-func Binary(ctx context.Context, commit, scratch string) (string, error) {
+// Binary returns the path of the program of a commit, and builds it unless build/compat has it.
+func Binary(ctx context.Context, commit string) (string, error) {
 	top, err := topOfTree(ctx)
 	if err != nil {
 		return "", err
@@ -47,6 +46,11 @@ func Binary(ctx context.Context, commit, scratch string) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
+	scratch, err := os.MkdirTemp("", "fermata-source-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = os.RemoveAll(scratch) }() // the program is elsewhere by then
 	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), Unpack(ctx, commit, scratch)); err != nil {
 		return "", err
 	}
@@ -61,19 +65,14 @@ func Binary(ctx context.Context, commit, scratch string) (string, error) {
 
 // Find returns the absolute path of the binary that a flag names: by a path, or without a slash by a commit. It returns
 // nothing for nothing.
-func Find(ctx context.Context, named string) (path string, err error) {
+func Find(ctx context.Context, named string) (string, error) {
 	switch {
 	case named == "":
 		return "", nil
 	case strings.Contains(named, "/"):
 		return filepath.Abs(named)
 	}
-	scratch, err := os.MkdirTemp("", "fermata-source-")
-	if err != nil {
-		return "", err
-	}
-	path, err = Binary(ctx, named, scratch)
-	return path, errors.Join(err, os.RemoveAll(scratch))
+	return Binary(ctx, named)
 }
 
 func run(ctx context.Context, dir, program string, args ...string) error {
