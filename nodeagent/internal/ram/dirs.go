@@ -23,21 +23,21 @@ func FindDirs(memory, tier string, anonymous bool) Dirs {
 	if _, is := tmpfsOf(tier); is {
 		d.tier = tier
 	}
-	if !anonymous || holdsGuests(memory) {
+	if !anonymous || mayHoldGuests(memory) {
 		d.rival = tier
 	}
 	return d
 }
 
-// holdsGuests reports whether memory_dir has files with the memory of guests.
-func holdsGuests(memory string) bool {
-	files, _ := sumFiles(memory, func(name string, _ *unix.Stat_t) int64 {
+// mayHoldGuests reports whether memory_dir has files with the memory of guests, or cannot be read.
+func mayHoldGuests(memory string) bool {
+	files, err := sumFiles(memory, func(name string, _ *unix.Stat_t) int64 {
 		if IsShared(name) || strings.HasPrefix(filepath.Ext(name), ".ram") { // as vmm/qemu names them
 			return 1
 		}
 		return 0
 	})
-	return files > 0
+	return files > 0 || err != nil
 }
 
 // commonBytes returns the present size of the tmpfs that holds both guests and tier, or 0 if there is no such limit.

@@ -76,6 +76,14 @@ func TestFindDirs_GuardsTheFilesOfEarlierGuestsAmongAnonymousOnes(t *testing.T) 
 	}
 }
 
+func TestFindDirs_GuardsADirectoryThatItCannotRead(t *testing.T) {
+	dirs := onOneTmpfs(t)
+	must(t, os.WriteFile(dirs.Memory, nil, 0o600)) // root can read every directory
+	if FindDirs(dirs.Memory, dirs.tier, true).commonBytes() == 0 {
+		t.Error("the tier may take the room of guests")
+	}
+}
+
 func TestNode_LeavesRoomForTheTier(t *testing.T) {
 	for _, c := range []struct {
 		tier, common, guests int64
