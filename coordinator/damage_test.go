@@ -1,13 +1,17 @@
 package coordinator_test
 
 import (
+	"cmp"
+	"context"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/imageio/manifest"
 	"fermata/imageio/prune"
+	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -65,6 +69,21 @@ func TestRestart_OneBadReadIsNoDamage(t *testing.T) {
 	if _, err := c.restart(req); err != nil {
 		t.Errorf("second rollback to the intact checkpoint: %v", err)
 	}
+}
+
+func TestRestart_ACheckpointThatIsDeletedMeanwhileIsNoDamage(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	first := c.taken("web", 2)[0]
+	l.agents["n2"].Inject(coordinatortest.Check, func(ctx context.Context, _ func() error) error {
+		r, err := repository.Open(ctx, l.repoConfig())
+		if err == nil {
+			err = r.Bury(ctx, manifest.Round{Cluster: "web", Epoch: first.GetEpoch()})
+		}
+		return cmp.Or(err, fault.New(fault.Corrupt, "a pack is missing"))
+	})
+	_, err := c.restart(&api.RestartRequest{Cluster: "web", From: first.GetId(), Rollback: true})
+	wantFault(t, err, fault.NotFound, "deleted while it was read")
 }
 
 func TestRestart_WarnsOfUnrecordedDamage(t *testing.T) {

@@ -240,6 +240,19 @@ func (a *Archive) Scrub(ctx context.Context, part, parts int) (scrub.CheckReport
 	return scrub.Check(ctx, a.storage(ctx), scrub.CheckOptions{ReadData: true, Part: part, Parts: parts})
 }
 
+// UnlessDeleted returns a reader's error, or repository.ErrNotFound if its checkpoint has been deleted meanwhile.
+func (a *Archive) UnlessDeleted(ctx context.Context, c manifest.Round, err error) error {
+	if fault.ClassOf(err) != fault.Corrupt {
+		return err
+	}
+	ctx, cancel := a.glance(ctx)
+	defer cancel()
+	if gone := a.storage(ctx).UnlessDeleted(c, repository.ErrCorrupt); errors.Is(gone, repository.ErrNotFound) {
+		return gone
+	}
+	return err
+}
+
 // ConfirmDamage verifies a checkpoint that a reader has reported as damaged, unless its damage
 // is already known. The verification records what it finds. The report alone is not enough,
 // because the fault may lie with the reader's machine.

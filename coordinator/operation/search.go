@@ -81,7 +81,12 @@ func (s *search) next(ctx context.Context, try func(manifest.Round) error) error
 		if err == nil {
 			return nil
 		}
-		if !s.skip(ctx, from, err) {
+		// The nodes check a checkpoint before the restart holds it, so a prune may have taken it meanwhile.
+		if gone := s.up.Archive.UnlessDeleted(ctx, from, err); fault.ClassOf(gone) != fault.ClassOf(err) {
+			if len(s.left) == 0 {
+				return s.withSkipped(gone)
+			}
+		} else if !s.skip(ctx, from, err) {
 			return s.withSkipped(err)
 		}
 	}

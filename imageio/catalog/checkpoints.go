@@ -123,6 +123,18 @@ func (c *Catalog) Manifest(_ context.Context, cluster string, epoch uint64) (*ma
 	}
 }
 
+// UnlessDeleted returns the error of somebody who has read a checkpoint without a hold. Data that has gone with a
+// deleted checkpoint is not damaged, so such an error becomes ErrNotFound.
+func (c *Catalog) UnlessDeleted(e manifest.Round, err error) error {
+	if !errors.Is(err, damage.ErrCorrupt) {
+		return err
+	}
+	if rec, unread := c.ReadOutcome(e); unread != nil || rec.Outcome != OutcomeDeleted {
+		return err
+	}
+	return fmt.Errorf("%s was deleted while it was read: %w", e.Title(), ErrNotFound)
+}
+
 // recentEpochs is how many epochs Previous tries before it lists the directory, which has all tombstones.
 const recentEpochs = 4
 

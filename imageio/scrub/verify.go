@@ -64,6 +64,11 @@ func Verify(ctx context.Context, r *repository.Repository, m *manifest.Manifest,
 	}
 	known := scans{}
 	report, err := verifyWith(ctx, r, m, opt, known, func(pack.ID) bool { return true })
+	if err == nil && len(report.Damage) > 0 {
+		if gone := r.UnlessDeleted(m.Round(), repository.ErrCorrupt); errors.Is(gone, repository.ErrNotFound) {
+			err = gone
+		}
+	}
 	if err != nil {
 		return report, fmt.Errorf("verify %s@%d: %w", m.Cluster, m.Epoch, err)
 	}

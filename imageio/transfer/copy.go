@@ -56,7 +56,7 @@ func copyOne(ctx context.Context, from *repository.Repository, to destination, e
 		report, err = copyAs(ctx, from, to, m, progress)
 	}
 	if err != nil {
-		return report, fmt.Errorf("copy %s: %w", e, err)
+		return report, fmt.Errorf("copy %s: %w", e, from.UnlessDeleted(e, err))
 	}
 	return report, nil
 }

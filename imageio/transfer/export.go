@@ -62,7 +62,7 @@ type ExportOptions struct {
 func Export(ctx context.Context, r *repository.Repository, cluster string, epoch uint64, to io.Writer, opt ExportOptions) error {
 	e := manifest.Round{Cluster: cluster, Epoch: epoch}
 	if err := export(ctx, r, e, to, opt); err != nil {
-		return fmt.Errorf("export %s: %w", e, err)
+		return fmt.Errorf("export %s: %w", e, r.UnlessDeleted(e, err))
 	}
 	return nil
 }

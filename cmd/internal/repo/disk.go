@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/saveddisk"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -43,6 +44,12 @@ func (f *repositoryFlags) openDisk(ctx context.Context, r *repository.Repository
 		doc.SizeBytes = d.Size()
 	}
 	return d, doc, err
+}
+
+// unlessDeleted is Repository.UnlessDeleted for a checkpoint as the user has named it.
+func unlessDeleted(r *repository.Repository, checkpoint string, err error) error {
+	id, _ := verb.ParseCheckpoint(checkpoint) // or nothing has been read
+	return r.UnlessDeleted(manifest.Round{Cluster: id.Cluster, Epoch: id.Epoch}, err)
 }
 
 // diskExport holds the flags of "checkpoints disk export".
@@ -95,6 +102,7 @@ that nobody deletes the checkpoint while a block device is being overwritten.`,
 }
 
 func (f *diskExport) run(ctx context.Context, r *repository.Repository, m *meter, args []string) (doc view.DiskExport, err error) {
+	defer func() { err = unlessDeleted(r, args[0], err) }()
 	d, saved, err := f.openDisk(ctx, r, m, args)
 	if err != nil {
 		return doc, err

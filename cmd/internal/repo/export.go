@@ -165,7 +165,7 @@ that it holds a disk as a qcow2 file.`,
 				}
 				diffs, err := saveddisk.Diff(ctx, r, ma, mb)
 				if err != nil {
-					return err
+					return r.UnlessDeleted(ma.Round(), r.UnlessDeleted(mb.Round(), err))
 				}
 				return o.Print(view.OfDiff(a.String(), b.String(), diffs))
 			})

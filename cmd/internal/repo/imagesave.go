@@ -78,6 +78,7 @@ func (s *imageSave) checkName(ctx context.Context, r *repository.Repository, _ *
 }
 
 func (s *imageSave) save(ctx context.Context, r *repository.Repository, m *meter) (_ *baseimage.Image, err error) {
+	defer func() { err = unlessDeleted(r, s.checkpoint, err) }()
 	d, _, err := s.openDisk(ctx, r, m, []string{s.checkpoint, s.guest, s.disk})
 	if err != nil {
 		return nil, err
