@@ -24,6 +24,12 @@ var answers = map[string]table{
 			{"`--mode stop`", only("method=stop", spread("lost_ms"))},
 			{"QEMU's background snapshot (once)", only("method=background-snapshot", median("lost_ms"))},
 		}},
+	"full": {result: "full", command: "lostwork -full -n 9", by: []string{"order"}, columns: []column{
+		{"writes", label("order")},
+		{"lost, ms", only("method=auto", spread("lost_ms"))},
+		{"in faults", only("method=auto", median("faults_ms"))},
+		{"direct write", only("method=direct-write", spread("lost_ms"))},
+	}},
 	"sooner": {result: "sooner", command: "tiers -parts sooner -n 9", where: "figure=transient checkpoint, ms",
 		columns: []column{
 			{"transient, ms", spread("value")},
