@@ -31,8 +31,9 @@ func FindDirs(memory, tier string, anonymous bool) Dirs {
 
 // mayHoldGuests reports whether memory_dir has files with the memory of guests, or cannot be read.
 func mayHoldGuests(memory string) bool {
-	files, err := sumFiles(memory, func(name string, _ *unix.Stat_t) int64 {
-		if IsShared(name) || strings.HasPrefix(filepath.Ext(name), ".ram") { // as vmm/qemu names them
+	files, err := sumFiles(memory, func(name string, st *unix.Stat_t) int64 {
+		// As vmm/qemu names them. The file of a guest with anonymous memory is empty.
+		if st.Size > 0 && (IsShared(name) || strings.HasPrefix(filepath.Ext(name), ".ram")) {
 			return 1
 		}
 		return 0

@@ -66,12 +66,12 @@ func TestAccount_PromisesTheRoomOfATmpfsOnce(t *testing.T) {
 }
 
 func TestFindDirs_GuardsTheFilesOfEarlierGuestsAmongAnonymousOnes(t *testing.T) {
-	for _, name := range []string{"g.ram", "g.ram1"} {
+	for name, size := range map[string]int{"g.ram": 1, "g.ram1": 1, "anonymous.ram": 0} {
 		dirs := onOneTmpfs(t)
 		guest := filepath.Join(dirs.Memory, "c.g")
-		must(t, os.MkdirAll(guest, 0o700), os.WriteFile(filepath.Join(guest, name), nil, 0o600))
-		if FindDirs(dirs.Memory, dirs.tier, true).commonBytes() == 0 {
-			t.Errorf("the tier may take the room of %s", name)
+		must(t, os.MkdirAll(guest, 0o700), os.WriteFile(filepath.Join(guest, name), make([]byte, size), 0o600))
+		if guarded := FindDirs(dirs.Memory, dirs.tier, true).commonBytes() > 0; guarded != (size > 0) {
+			t.Errorf("%s is guarded against the tier: %t", name, guarded)
 		}
 	}
 }
