@@ -45,6 +45,7 @@ type Copier struct {
 	budget   *Budget
 	file     File
 	overflow func(context.Context, Object) error
+	hidden   extent.Set // as Expect has learnt
 
 	leftBehind sync.WaitGroup // work in the background
 
@@ -58,6 +59,9 @@ type Copier struct {
 func (b *Budget) Copier(f File, overflow func(context.Context, Object) error) *Copier {
 	return &Copier{budget: b, file: f, overflow: overflow}
 }
+
+// Expect says what Fix will probably have to leave out, so that Arm takes no budget for it.
+func (c *Copier) Expect(hidden Hidden) { c.hidden = hidden[c.file.Name] }
 
 // bufferBudget bounds how long Arm prepares memory for the copy. If Arm takes longer, Fix prepares
 // the memory itself, which only makes the pause longer.
@@ -76,7 +80,7 @@ func (c *Copier) Arm(ctx context.Context, _ bool) error {
 		if err != nil {
 			return err
 		}
-		c.buffer, err = c.budget.warmAt(ctx, f, c.file.Offset, c.file.Size)
+		c.buffer, err = c.budget.warmAt(ctx, f, c.file.Offset, c.file.Size, c.hidden)
 		return errors.Join(err, f.Close())
 	})
 	c.ready = err == nil

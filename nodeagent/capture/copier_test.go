@@ -94,6 +94,21 @@ func TestCopier_PreparesTheCopyOfAnonymousMemory(t *testing.T) {
 
 // TestCopier_StoresWhatDoesNotFit checks that a file that does not fit into the budget is stored
 // during the pause, and no object is left to be read.
+func TestCopier_TakesNoBudgetForExcludedMemory(t *testing.T) {
+	const size = 8 * pageBytes
+	f := sparseFile(t, t.TempDir(), size, map[int64][]byte{0: bytes.Repeat([]byte{1}, size)})
+	defer f.Close()
+	budget := NewBudget(size)
+	c := budget.Copier(File{Name: "ram0", Path: f.Name(), Size: size, Memory: true}, nil)
+	c.Expect(Hidden{"ram0": extent.Of(extent.Extent{Len: size - pageBytes})})
+	if err := c.Arm(t.Context(), false); err != nil || budget.Free() != size-pageBytes {
+		t.Errorf("%v; %d of %d bytes are free, want all but a page", err, budget.Free(), size)
+	}
+	if err := c.buffer.Close(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestCopier_StoresWhatDoesNotFit(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	content := bytes.Repeat([]byte{7}, 2*pageBytes)

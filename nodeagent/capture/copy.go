@@ -71,7 +71,7 @@ var _ io.ReaderAt = (*Copy)(nil)
 //
 // On error it has released all memory.
 func (b *Budget) CopyMemory(ctx context.Context, f *os.File, size int64, hidden extent.Set) (*Copy, error) {
-	w, err := b.reserve(f, 0, size)
+	w, err := b.reserve(f, 0, size, hidden)
 	if err != nil {
 		return nil, err
 	}

@@ -31,18 +31,18 @@ type Warm struct {
 //
 // On error it has released all memory. It returns ErrOverBudget if the copy does not fit.
 func (b *Budget) Warm(ctx context.Context, f *os.File, size int64) (*Warm, error) {
-	return b.warmAt(ctx, f, 0, size)
+	return b.warmAt(ctx, f, 0, size, extent.Set{})
 }
 
-// warmAt is Warm for memory from offset base on.
-func (b *Budget) warmAt(ctx context.Context, f *os.File, base, size int64) (*Warm, error) {
-	w, err := b.reserve(f, base, size)
+// warmAt is Warm for memory from offset base on. Hidden ranges get no room.
+func (b *Budget) warmAt(ctx context.Context, f *os.File, base, size int64, hidden extent.Set) (*Warm, error) {
+	w, err := b.reserve(f, base, size, hidden)
 	if err != nil {
 		return nil, err
 	}
 	data, err := descriptor.Data(f, base, size)
 	if err == nil {
-		err = eachPiece(ctx, data, func(e extent.Extent) error {
+		err = eachPiece(ctx, data.Subtract(hidden), func(e extent.Extent) error {
 			// Kernels before 5.14 do not support this. The pause is then longer.
 			_ = unix.Madvise(w.mem[e.Off:e.End()], unix.MADV_POPULATE_WRITE)
 			if w.src != nil {
@@ -58,7 +58,7 @@ func (b *Budget) warmAt(ctx context.Context, f *os.File, base, size int64) (*War
 }
 
 // reserve takes memory from the budget and maps the copy and its source.
-func (b *Budget) reserve(f *os.File, base, size int64) (_ *Warm, err error) {
+func (b *Budget) reserve(f *os.File, base, size int64, hidden extent.Set) (_ *Warm, err error) {
 	if size%pageBytes != 0 || size == 0 {
 		return nil, fmt.Errorf("copy %d bytes of %s: not whole pages", size, f.Name())
 	}
@@ -67,7 +67,7 @@ func (b *Budget) reserve(f *os.File, base, size int64) (_ *Warm, err error) {
 		return nil, err
 	}
 	w := &Warm{budget: b, base: base, size: size}
-	if err := w.take(data.Bytes(), f); err != nil {
+	if err := w.take(data.Subtract(hidden).Bytes(), f); err != nil {
 		return nil, err
 	}
 	if w.mem, err = mapAnonymous(size); err == nil && base == 0 {

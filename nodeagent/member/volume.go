@@ -120,11 +120,14 @@ func (s *session) reserveScratch() (err error) {
 // the budget, the volume is stored during the pause.
 func (s *session) copier(g *guestCut, in step, f capture.File) *volume {
 	v := &volume{way: pages.Copied, step: in, instant: capture.Nothing{}}
-	v.Volume = s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
+	copier := s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
 		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this object is stored",
 			"cluster", s.cluster.Name, "epoch", s.epoch, "object", o.Name)
 		return s.store(ctx, g, v, o, repository.PutOptions{})
 	})
+	hidden, _ := g.ExcludedMemory.Now()
+	copier.Expect(hidden)
+	v.Volume = copier
 	return v
 }
 
