@@ -48,7 +48,7 @@ func changes(a, b []rune) int {
 // DidYouMean returns the question "did you mean WORD?", or "" if no word is near s.
 func DidYouMean(s string, words []string) string {
 	near := Near(s, words)
-	if near == "" {
+	if near == "" || near == s {
 		return ""
 	}
 	return "did you mean " + near + "?"

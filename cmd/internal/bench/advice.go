@@ -138,6 +138,11 @@ func (a *adviser) storing() {
 	default:
 		a.say("vcpus", "storing reaches only %.0f %% of a direct write, so faster storage would gain little. Leave the "+
 			"agent some processors, or raise --size to see whether fixed costs weigh here.", 100*best/a.WriteRate.Median)
+		if n, ok := a.first(func(n Node) bool {
+			return n.WriteLimit > 0 && float64(len(a.Nodes))*float64(n.WriteLimit)/(1<<20) < near*a.WriteRate.Median
+		}); ok {
+			a.say("storage.mib_per_s", "even then, it would hold %s to %s/s.", n.Name, render.Bytes(n.WriteLimit))
+		}
 	}
 	if _, paces := a.first(func(n Node) bool { return !n.NoPacing }); paces && exceeds(a.RestingStoreRate, a.StoreRate) {
 		a.say("no_pacing", "storing is %.1f times as fast when the guests rest. If checkpoints must be durable sooner, "+

@@ -36,7 +36,7 @@ func (g guestMemory) judge() finding {
 	case !g.anonymous && g.hugePageBytes > 0:
 		return ok("pages of %s from the reserved pool; branches share no memory", render.Bytes(g.hugePageBytes))
 	case !g.kvm:
-		return ok("pages of 4 KiB, which cost little without KVM")
+		return ok("pages of 4 KiB, which cost little without KVM; guest_memory: huge has no effect then")
 	case !g.transparent:
 		return warn(cost+"write madvise to /sys/kernel/mm/transparent_hugepage/enabled, and set guest_memory: huge",
 			"pages of 4 KiB under KVM")

@@ -240,6 +240,13 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	if c.MaxLostMS > 0 && !c.Final {
 		f.Add("lost work", "about "+render.Millis(c.MaxLostMS)+" ms at most, pause included")
 	}
+	var spilled uint64
+	for _, g := range c.Guests {
+		spilled += g.SpilledBytes
+	}
+	if spilled > 0 {
+		f.Add("spilled", render.Bytes(spilled)+" beyond capture_mib, to the nodes' disks")
+	}
 	c.addPause(&f)
 	durable := render.Millis(c.DurableMS) + " ms after the request"
 	if c.EstimateMS > 0 {
